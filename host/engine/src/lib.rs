@@ -11,7 +11,7 @@
 //! - `authority`: owns the signing keys, and checks every task without the ledger before they sign.
 //! - `questions`: reads events and timers, and retries or closes what has no answer. `diagnosis`: says why it has none.
 //! - `tasks`: one attempt, by role: `create`, `respond`, `aggregate`, `submit` and `verify`.
-//!   `validate` passes tasks to the authority, and `runner` keeps one worker running for each of this node's duties.
+//!   `observe` owns the observations, `validate` passes tasks to the authority, and `runner` keeps one worker for each duty.
 //! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
 //!   Includes the operator's [`spending`] limit.

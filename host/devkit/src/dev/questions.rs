@@ -23,7 +23,7 @@ const MAX_ATTEMPTS: u32 = 3;
 
 /// The module of the engine that traces why a question has no observations, with the fields `question` and `reason`. For a
 /// timer, it traces each attempt with `timer`, and with `reason` if the attempt failed.
-const GATHER_TARGET: &str = "eigenshift_engine::tasks::create::gather";
+const GATHER_TARGET: &str = "eigenshift_engine::tasks::observe::gather";
 
 /// Maximum number of remembered reasons.
 const MAX_REASONS: usize = 256;

@@ -14,13 +14,14 @@
 //!
 //! Across the roles:
 //! - [`sources`]: the events and timer slots that need tasks. [`validate`]: passes a task to the authority.
+//! - [`observe`]: the operators' observations, on the leader and on each member.
 //! - [`signer`]: batch signatures, and the state of locks. [`certificates`]: checks, holds and encodes certificates.
 //! - [`suspects`]: reports the failures of a bundle on trial that a rollback would fix.
 //! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.
 //! - `outcomes`: logs and counts how tasks end.
 //!
-//! A folder imports only from folders before it in this order: `sources`, `validate`, `signer`, `certificates`,
+//! A folder imports only from folders before it in this order: `sources`, `validate`, `observe`, `signer`, `certificates`,
 //! `aggregate`, `submit`, `create`, `verify`, `respond`.
 
 pub(crate) mod aggregate;
@@ -28,6 +29,7 @@ pub(crate) mod certificates;
 pub(crate) mod create;
 pub(crate) mod duties;
 pub(crate) mod errors;
+pub(crate) mod observe;
 pub(crate) mod respond;
 pub(crate) mod runner;
 pub(crate) mod signer;

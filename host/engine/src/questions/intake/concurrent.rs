@@ -12,8 +12,8 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::context::AvsContext;
 use crate::tasks::create::admission::Capacity;
-use crate::tasks::create::slow_gathers::SPARE_GATHERS;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
+use crate::tasks::observe::schedule::SPARE_GATHERS;
 
 /// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);

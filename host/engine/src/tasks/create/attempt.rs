@@ -10,13 +10,14 @@ use eigenshift_types::{BlockRef, Bytes, NodeSignature, OperatorSet, TaskIndex, T
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
 use super::terms::{self, Terms};
-use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError, parked};
+use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
 use crate::authority::refusal::NoResponse;
 use crate::logic::numbering::cluster_flag;
 use crate::peers::{approvals, messages};
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::validate::carry_over::carry_over;
+use crate::tasks::observe::carry_over::carry_over;
+use crate::tasks::observe::parked;
 
 fn explain(why: NoResponse) -> String {
     RequestError::from(why).message

@@ -10,7 +10,6 @@ use eigenshift_types::{BlockRef, OperatorSet, TaskIndex, TaskSpec};
 
 use super::admission::{is_previous, lacks_stake};
 use super::error::LedgerRefusal;
-use super::gather::GatherError;
 use super::{
     CAPACITY_TIMEOUT, INDEX_TAKEN, RECENT_STATE_BLOCKS, TaskCreator, TriggerError, Triggered, replacement, terms,
 };
@@ -19,6 +18,7 @@ use crate::diagnosis::{causes, reason};
 use crate::logic::Callbacks;
 use crate::logic::numbering::cluster_flag;
 use crate::replication::ledger::{CommandError, Proposed};
+use crate::tasks::observe::gather::GatherError;
 use crate::tasks::submit::batch;
 
 /// A task that is ready to be proposed.

@@ -6,9 +6,11 @@ use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
 use eigenshift_types::logic::{CallError, TransactionError};
 
+use crate::authority::pins::RequirementError;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{Fault, Findings, Step};
 use crate::diagnosis::reason;
+use crate::tasks::observe::gather::GatherError;
 
 /// Why a trigger created no task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,6 +127,18 @@ impl TriggerError {
 
     pub(super) fn chain(error: impl std::fmt::Display) -> Self {
         Self::Chain(error.to_string())
+    }
+}
+
+impl From<GatherError> for TriggerError {
+    fn from(error: GatherError) -> Self {
+        match error {
+            GatherError::Pending => Self::Observing,
+            GatherError::QueueFull
+            | GatherError::Requirement(RequirementError::Chain(_) | RequirementError::Terms(_)) => Self::not_now(error),
+            GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
+            _ => Self::NotObserved(error.to_string()),
+        }
     }
 }
 

@@ -5,9 +5,6 @@
 //! - [`draft`]: builds the command for one task.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
 //! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
-//!   [`parked`] recovers the observations of a question without a task.
-//! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`slow_gathers`]
-//!   runs it in the background.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 //! - [`read_ahead`]: queries plugin and chain about the next events of a backlog.
 //! - [`replacement`]: whether a new task may take another one's index.
@@ -16,13 +13,9 @@ pub(crate) mod admission;
 mod attempt;
 pub(crate) mod draft;
 mod error;
-pub(crate) mod gather;
-pub(crate) mod parked;
 pub(crate) mod planned;
-mod poll;
 pub(crate) mod read_ahead;
 pub(crate) mod replacement;
-pub(crate) mod slow_gathers;
 pub(crate) mod standing;
 mod terms;
 
@@ -50,10 +43,10 @@ pub use crate::peers::bodies::Triggered;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, lacks_funds, lacks_stake};
 use crate::tasks::create::draft::Drafted;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
-use crate::tasks::create::slow_gathers::SlowGathers;
+use crate::tasks::observe::schedule::SlowGathers;
+use crate::tasks::observe::service::ObservationService;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::validate::check::task_of_event;
-use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 
 pub use error::TriggerError;
@@ -134,7 +127,9 @@ impl TaskCreator {
         Self {
             origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
-            gathers: Arc::new(SlowGathers::new(Arc::clone(&ctx), Arc::clone(&observing))),
+            gathers: Arc::new(SlowGathers::new(Arc::clone(&ctx), Arc::clone(&observing), |state| {
+                Capacity::of(state).free()
+            })),
             ctx,
             outbox,
             health,

@@ -33,7 +33,7 @@ use crate::logic::triggers::plan_trigger;
 use crate::logic::triggers::{name_of, schedule_of, slot_number};
 use crate::signing::guard::locks::Question;
 use crate::tasks::certificates::certificate::certificate_fault;
-use crate::tasks::validate::carry_over::carry_over;
+use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::validate::check::{check_index, task_of_event};
 use crate::telemetry::times::millis;
 
@@ -47,7 +47,7 @@ pub(super) struct Terms {
     /// The request without observations, if new ones should replace those that `attempt` keeps from a former bundle.
     /// Voters approve either, because a leader of 0.5 proposes only the kept ones.
     pub renewable_request: Option<Bytes>,
-    /// Whether the former task is gone. Observations that an operator has signed then [replace new ones](super::parked).
+    /// Whether the former task is gone. Observations that an operator has signed then [replace new ones](crate::tasks::observe::parked).
     pub is_parked: bool,
     /// Whether the leader must assign a new index.
     pub needs_index: bool,

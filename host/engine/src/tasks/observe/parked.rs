@@ -21,7 +21,7 @@ use crate::peers::bodies::LockState;
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::locks::Question;
-use crate::tasks::validate::carry_over::carry_over;
+use crate::tasks::observe::carry_over::carry_over;
 
 /// This member's reply.
 pub(crate) async fn own(ctx: &AvsContext, id: QuestionId) -> Result<LockState, RequestError> {
@@ -47,7 +47,7 @@ async fn ask(
 }
 
 /// The request of `spec` with observations that an operator has signed an answer to. None if it needs new ones.
-pub(super) async fn signed_request(
+pub(crate) async fn signed_request(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
     observer: &dyn Observer,

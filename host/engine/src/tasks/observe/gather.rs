@@ -11,18 +11,15 @@ use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, TaskSpec};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::error::TriggerError;
 use crate::authority::pins::RequirementError;
 use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::reason;
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
 use crate::logic::{Observer, catch_panic};
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::validate::observe::ObservationService;
+use crate::tasks::observe::service::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -57,18 +54,6 @@ pub(crate) enum GatherError {
     Pending,
     #[error("too many requests are waiting for the operators to observe")]
     QueueFull,
-}
-
-impl From<GatherError> for TriggerError {
-    fn from(error: GatherError) -> Self {
-        match error {
-            GatherError::Pending => Self::Observing,
-            GatherError::QueueFull
-            | GatherError::Requirement(RequirementError::Chain(_) | RequirementError::Terms(_)) => Self::not_now(error),
-            GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
-            _ => Self::NotObserved(error.to_string()),
-        }
-    }
 }
 
 impl GatherError {

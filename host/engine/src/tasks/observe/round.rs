@@ -19,7 +19,7 @@ use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest
 use crate::peers::bodies::ObservationProgress;
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::validate::observe::ObservationService;
+use crate::tasks::observe::service::ObservationService;
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// How often the timeouts are checked.

@@ -1,6 +1,6 @@
 //! Runs the leader's gathers for a slow bundle in the background. Times are monotonic.
 //!
-//! Nothing waits inside a creation. It fails with [`TriggerError::Observing`](super::TriggerError::Observing), and its
+//! Nothing waits inside a creation. It fails with [`TriggerError::Observing`](crate::TriggerError::Observing), and its
 //! caller repeats it when the gather has ended. Capacity, bundle and terms are therefore checked again.
 //!
 //! Only as many gathers run as members with the threshold's stake can work on at once. With more, the values of fast
@@ -17,12 +17,11 @@ use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::admission::Capacity;
 use super::gather::{GatherError, gather, log_outcome};
-use super::poll::poll_members;
+use super::round::poll_members;
 use crate::context::AvsContext;
 use crate::logic::Observer;
-use crate::tasks::validate::observe::ObservationService;
+use crate::tasks::observe::service::ObservationService;
 
 /// Maximum number of running gathers.
 pub(crate) const MAX_GATHERS: usize = 256;
@@ -142,13 +141,15 @@ impl Table {
 pub(crate) struct SlowGathers {
     ctx: Arc<AvsContext>,
     service: Arc<ObservationService>,
+    /// How many more tasks the cluster may open.
+    free_tasks: fn(&State) -> usize,
     /// Lock order: never read the ledger while holding this.
     table: Mutex<Table>,
 }
 
 impl SlowGathers {
-    pub fn new(ctx: Arc<AvsContext>, service: Arc<ObservationService>) -> Self {
-        Self { ctx, service, table: Mutex::default() }
+    pub fn new(ctx: Arc<AvsContext>, service: Arc<ObservationService>, free_tasks: fn(&State) -> usize) -> Self {
+        Self { ctx, service, free_tasks, table: Mutex::default() }
     }
 
     /// Whether the trigger's gather is queued or running. Asking is cheap, and keeps the gather alive.
@@ -159,12 +160,12 @@ impl SlowGathers {
         })
     }
 
-    pub(super) fn unfinished(&self) -> usize {
+    pub fn unfinished(&self) -> usize {
         self.table.lock().jobs.values().filter(|job| !matches!(job.stage, Stage::Ended { .. })).count()
     }
 
     /// The reference block of the trigger's gather.
-    pub(super) fn block_of(&self, trigger: &TriggerId) -> Option<BlockRef> {
+    pub fn block_of(&self, trigger: &TriggerId) -> Option<BlockRef> {
         self.table.lock().jobs.get(trigger).map(|job| job.spec.reference_block)
     }
 
@@ -182,7 +183,7 @@ impl SlowGathers {
     }
 
     /// Returns the task's request with the observations attached. For a slow bundle, it returns at once.
-    pub(super) async fn observed_request(
+    pub async fn observed_request(
         self: &Arc<Self>,
         observer: &dyn Observer,
         trigger: &TriggerId,
@@ -275,8 +276,8 @@ impl SlowGathers {
         if now < self.table.lock().next_review {
             return;
         }
-        let (bundle, activations, tasks) =
-            ctx.ledger.read(|state| (state.bundle, state.activations, Capacity::of(state)));
+        let (bundle, activations, free_tasks) =
+            ctx.ledger.read(|state| (state.bundle, state.activations, (self.free_tasks)(state)));
         let own = self.service.slow.in_demand(bundle, now);
         let leads = ctx.leads();
         let late = self.too_late();
@@ -284,7 +285,7 @@ impl SlowGathers {
         table.next_review = now + CHECK_INTERVAL / 2;
         let is_current = leads && table.activations >= activations;
         table.jobs.retain(|trigger, job| is_current && job.is_wanted(now) && !late.contains(trigger));
-        table.admit(tasks.free(), own);
+        table.admit(free_tasks, own);
     }
 
     fn is_running(&self, trigger: &TriggerId) -> bool {
