@@ -348,6 +348,10 @@ impl Observer for Plugin {
         self.manifest.agrees
     }
 
+    fn max_concurrent_calls(&self) -> usize {
+        self.client.as_ref().map_or(64, |client| client.limits.capacity)
+    }
+
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
         self.call_service(&question.request, question.reference_block, None).await?;
         self.work(&question.request)?;

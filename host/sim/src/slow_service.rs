@@ -20,7 +20,7 @@ pub const DEFAULT_CAPACITY: usize = 32;
 pub struct CallLimits {
     /// The bundle's `[limits] time`.
     pub time: Duration,
-    /// How many long calls a node runs at once.
+    /// How many long calls or observations a node runs at once.
     pub capacity: usize,
 }
 

@@ -937,6 +937,18 @@ fn extra_long_seeds_with_slow_calls_are_deterministic() {
 }
 
 #[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_a_burst_costs_each_operator_one_call_per_question() {
+    passes("burst-of-200");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_nobody_accuses_a_leader_that_waits_for_the_observers() {
+    passes("burst-two-at-once");
+}
+
+#[test]
 fn delayed_questions_hold_up_no_other_and_count_as_no_failure() {
     passes("crowd-of-20-delayed");
 }

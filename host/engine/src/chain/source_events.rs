@@ -31,6 +31,11 @@ pub(crate) fn is_of_chain(log_index: u32, chain_id: Option<u64>) -> bool {
     chain_id.map_or(log_index < SOURCE_FLAG, |id| log_index >> TAG_SHIFT == prefix(id) >> TAG_SHIFT)
 }
 
+/// Equal for the log indexes of one chain's questions.
+pub(crate) fn chain_tag(log_index: u32) -> u32 {
+    log_index.max(SOURCE_FLAG - 1) >> TAG_SHIFT
+}
+
 /// The id of the question for an event of a source chain that is located in `block`.
 #[must_use]
 pub fn question_id(chain_id: u64, log: &EventLog, block: BlockRef) -> QuestionId {

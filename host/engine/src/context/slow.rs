@@ -22,7 +22,7 @@ const MAX_ASKED: usize = 1024;
 pub(crate) struct SlowWork {
     /// The extra time of each slow bundle on disk. A node that may not run a bundle still leads and votes.
     fetched: Cache<B256, Duration, MAX_FETCHED>,
-    /// For each slow observation: the number of its reference block, and when a leader last asked for it (monotonic).
+    /// For each observation that is slow, or met a busy node: the number of its block, and when a leader last asked (monotonic).
     asked: Cache<TriggerId, (u64, Duration), MAX_ASKED>,
 }
 
@@ -123,7 +123,7 @@ impl AvsContext {
         })
     }
 
-    /// The triggers without a task for which a leader may still be gathering slow observations. This node's own call
+    /// The triggers without a task for which a leader may still be gathering slow or queued observations. This node's own call
     /// may have ended long before those of the others, which may first wait for a slot.
     pub fn observed_triggers(&self, state: &State) -> Vec<TriggerId> {
         let since = self.now().saturating_sub(self.observe_time(state.bundle) * 2 + self.timeouts.overdue);

@@ -244,6 +244,12 @@ pub trait Observer: Send + Sync {
         false
     }
 
+    /// How many calls of [`Observer::observe`] a node runs at once, unless they are long calls. It should be the same on
+    /// all nodes, because the leader paces its requests by its own number.
+    fn max_concurrent_calls(&self) -> usize {
+        64
+    }
+
     /// Returns this operator's observation.
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError>;
 

@@ -42,6 +42,8 @@ pub struct WasmCallbacks {
     reader: Arc<dyn ChainReader>,
     /// Calls to `observe` may wait for a slow service, so their concurrency is limited to half of what an AVS's default call slots and
     /// memory allow. Long calls have their own limit.
+    max_observe_calls: usize,
+    /// Shadow runs do not pass the engine's queue.
     observe_permits: Semaphore,
     errors: ContractErrors,
     shared_map: Option<SharedState>,
@@ -58,7 +60,7 @@ impl WasmCallbacks {
         let HostOptions { slots_per_tenant, memory_bytes_per_tenant, .. } = HostOptions::default();
         let slots =
             (memory_bytes_per_tenant / plugin.manifest().limits.memory_bytes.max(1)).min(slots_per_tenant.into());
-        let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
+        let max_observe_calls = usize::try_from(slots / 2).unwrap_or_default().max(1);
         let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
         let errors = ContractErrors::parse(plugin.contract_errors());
         Self {
@@ -67,7 +69,8 @@ impl WasmCallbacks {
             chain,
             sources: Vec::new(),
             reader,
-            observe_permits,
+            max_observe_calls,
+            observe_permits: Semaphore::new(max_observe_calls),
             errors,
             shared_map: None,
             filters: OnceLock::new(),
@@ -319,6 +322,10 @@ impl Observer for WasmCallbacks {
 
     fn requires_agreement(&self) -> bool {
         self.plugin.agrees()
+    }
+
+    fn max_concurrent_calls(&self) -> usize {
+        self.max_observe_calls
     }
 
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {

@@ -41,7 +41,7 @@ pub fn check(plan: &Plan, calls: &[Call], now: Duration) {
 
 fn check_limits(plan: &Plan, calls: &[Call], now: Duration) {
     let mut running: BTreeMap<_, Vec<Call>> = BTreeMap::new();
-    for call in calls.iter().filter(|call| call.time_limit > DEFAULT_CALL_TIME) {
+    for call in calls.iter().filter(|call| call.time_limit > DEFAULT_CALL_TIME || plan.script == Script::Burst) {
         if call.ended.unwrap_or(now) > call.started + call.time_limit + MAX_OVERRUN {
             fail("a call ends within its time limit", format_args!("the limit is {:?}: {call}", call.time_limit));
         }

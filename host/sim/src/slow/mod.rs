@@ -109,6 +109,11 @@ impl Run {
         loop {
             let lines = self.read(describe);
             lines.difference(&known).for_each(|line| report::note(format_args!("ledger: {line}")));
+            if self.plan.script == Script::Burst
+                && let Some(line) = lines.iter().find(|line| line.contains("too few operators"))
+            {
+                fail("the leader starts no more rounds than the members can serve", format_args!("{line}"));
+            }
             known = lines;
             if !allows_accusations && let Some(complaints) = self.read(|state| state.complaints.back().cloned()) {
                 fail(judge::UNACCUSED, format_args!("{complaints:?}"));

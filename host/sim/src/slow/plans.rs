@@ -32,6 +32,8 @@ pub enum Script {
     Drawn([Fault; 2]),
     /// Only questions.
     Calm,
+    /// More questions than an ordinary bundle observes at once. No round may fail.
+    Burst,
     LeaderDies,
     /// The leader dies, and nobody can sign in the first attempt.
     NewAttempt,
@@ -107,12 +109,25 @@ const CASES: &[(&str, Plan)] = &[
     ("1000-at-once", Plan { questions: 1_000, ..plan(Script::Calm, 60, 20) }),
 ];
 
-/// Each case for both kinds of long call, with the name of its scenario.
+const fn burst(questions: u32, capacity: usize, latency_seconds: u64) -> Plan {
+    Plan {
+        questions,
+        limits: CallLimits { time: DEFAULT_CALL_TIME, capacity },
+        manifest: Manifest { observes: true, ..EVENTS },
+        ..plan(Script::Burst, ORDINARY_SECONDS, latency_seconds)
+    }
+}
+
+/// In the second one, most events wait for longer than the voters would allow without an excuse.
+const BURSTS: [(&str, Plan); 2] = [("burst-of-200", burst(200, 8, 2)), ("burst-two-at-once", burst(24, 2, 9))];
+
+/// Each case for both kinds of long call, and the bursts, with the names of their scenarios.
 pub fn scenarios() -> impl Iterator<Item = (String, Plan)> {
-    CASES.iter().flat_map(|(name, plan)| {
+    let cases = CASES.iter().flat_map(|(name, plan)| {
         let observed = Plan { manifest: Manifest { observes: true, ..plan.manifest }, ..*plan };
         [(format!("slow-task-{name}"), *plan), (format!("slow-observe-{name}"), observed)]
-    })
+    });
+    cases.chain(BURSTS.map(|(name, plan)| (name.to_owned(), plan)))
 }
 
 impl Plan {

@@ -36,7 +36,7 @@ impl Run {
         let Plan { latency, limits, questions, .. } = self.plan;
         match self.plan.script {
             Script::Drawn(faults) => self.play_drawn(faults).await,
-            Script::Calm => {
+            Script::Calm | Script::Burst => {
                 self.ask(questions, |_| replies_after(latency)).await;
                 if questions as usize <= limits.capacity {
                     self.demand("an answer follows its calls at once", latency + QUICK_TIMEOUT, |_| true).await;

@@ -1,4 +1,4 @@
-//! SlowGathers the observations (the operators' signed values) for several new tasks concurrently, so that a slow data source delays only the
+//! Gathers the observations (the operators' signed values) for several new tasks concurrently, so that a slow data source delays only the
 //! tasks that use it.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::tasks::observe::schedule::SPARE_GATHERS;
 
 /// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of triggers for which the leader gathers observations concurrently.
+/// Maximum number of events whose creations gather observations, or wait for their turn. Timer slots have as many.
 const MAX_CONCURRENT: usize = 64;
 /// Once this many task creations are tracked, the finished ones are discarded. Finished creations accumulate because no caller polls a
 /// trigger that already has its task, or a timer slot that has passed.
@@ -27,13 +27,16 @@ type CreationResult = Result<Triggered, TriggerError>;
 
 pub(crate) struct ConcurrentCreator {
     pub creator: TaskCreator,
-    permits: Arc<Semaphore>,
+    event_permits: Arc<Semaphore>,
+    /// A backlog of events would take each shared permit as soon as it is free.
+    slot_permits: Arc<Semaphore>,
     started: Mutex<BTreeMap<TriggerId, oneshot::Receiver<CreationResult>>>,
 }
 
 impl ConcurrentCreator {
     pub fn new(creator: TaskCreator) -> Self {
-        Self { creator, permits: Arc::new(Semaphore::new(MAX_CONCURRENT)), started: Mutex::default() }
+        let permits = || Arc::new(Semaphore::new(MAX_CONCURRENT));
+        Self { creator, event_permits: permits(), slot_permits: permits(), started: Mutex::default() }
     }
 
     /// Discards the outcomes for events, which may be the verdicts of a former bundle.
@@ -63,8 +66,9 @@ impl ConcurrentCreator {
             return (created != Err(TriggerError::Observing)).then_some(created);
         }
         firing.prepared = None;
-        let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_GATHERS;
-        if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_within_capacity) {
+        let permits = if matches!(id, TriggerId::Event { .. }) { &self.event_permits } else { &self.slot_permits };
+        let is_within_capacity = MAX_CONCURRENT - permits.available_permits() < free + SPARE_GATHERS;
+        if let Some(permit) = Arc::clone(permits).try_acquire_owned().ok().filter(|_| is_within_capacity) {
             let mut started = self.started.lock();
             if started.len() >= MAX_RESULTS {
                 started.retain(|_, result| matches!(result.try_recv(), Err(TryRecvError::Empty)));

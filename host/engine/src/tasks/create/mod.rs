@@ -43,7 +43,7 @@ pub use crate::peers::bodies::Triggered;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, lacks_funds, lacks_stake};
 use crate::tasks::create::draft::Drafted;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
-use crate::tasks::observe::schedule::SlowGathers;
+use crate::tasks::observe::schedule::Gathers;
 use crate::tasks::observe::service::ObservationService;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::validate::check::task_of_event;
@@ -98,7 +98,7 @@ pub(crate) struct TaskCreator {
     outbox: Arc<Outbox>,
     health: Arc<Health>,
     observing: Arc<ObservationService>,
-    pub gathers: Arc<SlowGathers>,
+    pub gathers: Arc<Gathers>,
     request_permits: Arc<Semaphore>,
     /// Each request that is becoming a task holds a receiver.
     requests: watch::Sender<()>,
@@ -127,7 +127,7 @@ impl TaskCreator {
         Self {
             origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
-            gathers: Arc::new(SlowGathers::new(Arc::clone(&ctx), Arc::clone(&observing), |state| {
+            gathers: Arc::new(Gathers::new(Arc::clone(&ctx), Arc::clone(&observing), |state| {
                 Capacity::of(state).free()
             })),
             ctx,

@@ -1,25 +1,18 @@
-//! Collects the members' observations (their signed values) for a new task. Runs on the leader.
+//! Turns the members' observations into a task's request, or explains why they do not suffice. Runs on the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_env::Backoff;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_types::logic::{self, CallError, ObserveSettings};
+use eigenshift_types::logic::{self, CallError};
 use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, TaskSpec};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 
 use crate::authority::pins::RequirementError;
 use crate::chain::delegations::Purpose;
-use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
+use crate::logic::observed::{Author, Entry, Observed, Rules};
 use crate::logic::{Observer, catch_panic};
-use crate::peers::{self, messages};
-use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::observe::service::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -63,20 +56,6 @@ impl GatherError {
     }
 }
 
-/// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
-pub(crate) async fn gather(
-    ctx: &AvsContext,
-    observation_service: &ObservationService,
-    observer: &dyn Observer,
-    trigger: &TriggerId,
-    spec: &TaskSpec,
-    set: &OperatorSet,
-) -> Result<Bytes, GatherError> {
-    let gathered = observed_request(ctx, observation_service, observer, trigger, spec, set).await;
-    log_outcome(trigger, spec, &gathered);
-    gathered
-}
-
 pub(super) fn log_outcome(trigger: &TriggerId, spec: &TaskSpec, gathered: &Result<Bytes, GatherError>) {
     if let (Err(reason), Some(question)) = (gathered, QuestionId::of_trigger(trigger, spec.reference_block.number)) {
         // `eigenshift dev` reads these fields.
@@ -90,25 +69,6 @@ pub(super) fn log_outcome(trigger: &TriggerId, spec: &TaskSpec, gathered: &Resul
         }
         _ => {}
     }
-}
-
-async fn observed_request(
-    ctx: &AvsContext,
-    observation_service: &ObservationService,
-    observer: &dyn Observer,
-    trigger: &TriggerId,
-    spec: &TaskSpec,
-    set: &OperatorSet,
-) -> Result<Bytes, GatherError> {
-    let ObserveSettings { max_bytes, wait } = observer.settings();
-    let query = ObservationRequest::of(trigger, spec, spec.request.clone());
-    let question = query.digest(ctx.identity);
-    let quorums = &ctx.authority.pins.requirement(&spec.quorums).await?.quorums;
-    let now = observation_service.time();
-    let requires_agreement = observer.requires_agreement();
-    let rules = Rules { question, set, quorums, max_bytes, requires_agreement, now, oldest: MAX_GATHERED_AGE };
-    let entries = collect(ctx, observation_service, &query, &rules, wait).await?;
-    combined_request(ctx, observer, trigger, spec, &rules, entries).await
 }
 
 /// Attaches the entries that fit to the task's request, provided that `combine` accepts them.
@@ -159,70 +119,6 @@ pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeI
         })
         .collect()
     })
-}
-
-/// Queries all members that are up. Once their values suffice for a task, waits up to `wait` for the others.
-async fn collect(
-    ctx: &AvsContext,
-    observation_service: &ObservationService,
-    query: &ObservationRequest,
-    rules: &Rules<'_>,
-    wait: Duration,
-) -> Result<Vec<Entry>, GatherError> {
-    let members = observers(ctx, rules.set).await;
-    let clock = &ctx.env.clock;
-    let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
-    let mut reasons: BTreeMap<NodeId, String> =
-        members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect_tree();
-    let ask = async |member: (NodeId, usize, Author), mut backoff: Option<Backoff>| {
-        if let Some(backoff) = &mut backoff {
-            clock.sleep(backoff.next_delay()).await;
-        }
-        let is_own = member.0 == ctx.identity.node;
-        let given = if is_own {
-            observation_service.give(member.0, query).await
-        } else {
-            // This timeout is only a backstop: `deadline` expires first.
-            let reply = peers::ask_within::<messages::Observe>(&ctx.group, member.0, query, GATHER_TIMEOUT * 2).await;
-            reply.map_err(RequestError::from)
-        };
-        (member, backoff, given)
-    };
-    let mut pending_requests: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
-    let mut rejecting_operators = Vec::new();
-    let mut entries = Vec::new();
-    let mut missing = rules.missing(&[]);
-    while let Some(Some((member, backoff, given))) =
-        ctx.env.timeout(deadline.saturating_sub(clock.monotonic()), pending_requests.next()).await
-    {
-        let (node, position, author) = member;
-        // The member may briefly lack the latest block or log entry.
-        if given.as_ref().is_err_and(|error| error.is(RequestCode::NotNow)) && ctx.leads() {
-            pending_requests.push(ask(
-                member,
-                backoff.or_else(|| Some(Backoff::new(ctx.timeouts.retry_first, Duration::from_secs(1)))),
-            ));
-        }
-        rejecting_operators
-            .extend(given.as_ref().is_err_and(|error| error.is(RequestCode::InvalidTask)).then_some(author.0));
-        let entry = given.map(|given| Entry { node, position, given }).map_err(|error| error.message);
-        match entry.and_then(|entry| rules.check_one(&entry, author).map(|()| entry).map_err(|fault| fault.to_string()))
-        {
-            Ok(entry) => {
-                reasons.remove(&node);
-                entries.push(entry.clone());
-                missing = missing.and_then(|_| rules.missing(&entries));
-                if missing.is_none() && rules.missing(&rules.compatible_with(&entry, &entries)).is_none() {
-                    deadline = deadline.min(clock.monotonic() + wait);
-                }
-            }
-            Err(why) => drop(reasons.insert(node, bounded_reason(&why))),
-        }
-    }
-    let Some(missing) = missing else { return Ok(entries) };
-    let reasons = format_reasons(&reasons);
-    let is_invalid = missing_stake(rules.set, rules.quorums, rejecting_operators.into_iter()).is_none();
-    Err(if is_invalid { GatherError::Rejected { reasons } } else { GatherError::TooFewObservers { missing, reasons } })
 }
 
 /// Makes another member's text safe for the log.

@@ -1,4 +1,4 @@
-//! Polls the members for the observations of one task of a slow bundle. Runs on the leader. Times are monotonic.
+//! Asks the members for the observations of one task. Runs on the leader. Times are monotonic.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,6 +29,14 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 const FRESHNESS_MARGIN: Duration = Duration::from_secs(25);
 
 type Reply = Result<ObservationProgress, RequestError>;
+
+/// What a round tells the schedule at each review.
+pub(super) struct Load {
+    /// How many long calls the members share. None for an ordinary bundle.
+    pub capacity: Option<u32>,
+    /// Whether the threshold's stake has given its values, or no longer can.
+    pub is_decided: bool,
+}
 
 enum Status {
     /// It is polled. The leader stops waiting for it at this time, unless it says again that it is working.
@@ -107,6 +115,7 @@ struct Round<'a> {
     /// No claim of a member extends it.
     deadline: Duration,
     wait: Duration,
+    is_slow: bool,
     /// When the values first reached the threshold.
     reached_at: Option<Duration>,
 }
@@ -125,19 +134,35 @@ impl Round<'_> {
         self.reaches(|member| matches!(member.status, Status::Rejects))
     }
 
+    fn may_succeed(&self, now: Duration) -> bool {
+        self.reaches(|member| member.has_given() || member.is_working(now))
+    }
+
+    fn load(&self, now: Duration) -> Load {
+        Load {
+            capacity: if self.is_slow { self.shared_capacity(now) } else { None },
+            is_decided: now >= self.deadline || self.reaches(Member::has_given) || !self.may_succeed(now),
+        }
+    }
+
+    /// When the next step may change without a reply.
+    fn next_review(&self, now: Duration) -> Duration {
+        let ends = self.reached_at.map(|at| at + self.wait).into_iter().chain([self.deadline]);
+        ends.filter(|end| *end > now).fold(now + REVIEW_INTERVAL, Duration::min)
+    }
+
     fn next_step(&mut self, now: Duration) -> Step {
+        let is_awaited = now < self.deadline && self.members.values().any(|member| member.is_working(now));
         if self.reaches(Member::has_given) {
             let stays_fresh =
                 |member: &Member| matches!(member.status, Status::Given(_, until) if now + FRESHNESS_MARGIN < until);
-            let is_last = now >= self.deadline
-                || !self.members.values().any(|member| member.is_working(now))
-                || !self.reaches(stays_fresh);
+            let is_last = !is_awaited || (self.is_slow && !self.reaches(stays_fresh));
             let has_waited = now >= *self.reached_at.get_or_insert(now) + self.wait;
             return if is_last || has_waited { Step::Combine { is_last } } else { Step::Wait };
         }
-        let may_succeed = self.reaches(|member| member.has_given() || member.is_working(now));
         let may_be_rejected = self.reaches(|member| matches!(member.status, Status::Rejects) || member.is_working(now));
-        if now < self.deadline && (may_succeed || (may_be_rejected && !self.is_rejected())) {
+        // An ordinary round hears all members: a rollback needs their failures, and up to release 0.5 a call ends with its request.
+        if is_awaited && (!self.is_slow || self.may_succeed(now) || (may_be_rejected && !self.is_rejected())) {
             Step::Wait
         } else {
             Step::Fail
@@ -148,7 +173,7 @@ impl Round<'_> {
     fn expire(&mut self, now: Duration) -> Vec<NodeId> {
         let mut expired = Vec::new();
         for (node, member) in &mut self.members {
-            if matches!(member.status, Status::Given(_, until) if until < now) {
+            if self.is_slow && matches!(member.status, Status::Given(_, until) if until < now) {
                 member.status = Status::Awaited(now + GATHER_TIMEOUT);
                 expired.push(*node);
             }
@@ -191,18 +216,27 @@ async fn ask(
     ctx: &AvsContext,
     service: &ObservationService,
     query: &ObservationRequest,
+    is_slow: bool,
     node: NodeId,
     delay: Duration,
 ) -> (NodeId, Reply) {
-    ctx.env.clock.sleep(delay).await;
+    if !delay.is_zero() {
+        ctx.env.clock.sleep(delay).await;
+    }
     if node == ctx.identity.node {
         return (node, service.progress(node, query).await);
     }
-    let reply = peers::ask_within::<messages::PollObservation>(&ctx.group, node, query, GATHER_TIMEOUT).await;
+    let reply = if is_slow {
+        peers::ask_within::<messages::PollObservation>(&ctx.group, node, query, GATHER_TIMEOUT).await
+    } else {
+        // This timeout is only a backstop: the round's deadline comes first.
+        let given = peers::ask_within::<messages::Observe>(&ctx.group, node, query, GATHER_TIMEOUT * 2).await;
+        given.map(|given| ObservationProgress { capacity: 0, observation: Some(given) })
+    };
     (node, reply.map_err(RequestError::from))
 }
 
-/// Returns the task's request with the observations attached. `note_capacity` receives the members' shared capacity.
+/// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
 pub(super) async fn poll_members(
     ctx: &AvsContext,
     service: &ObservationService,
@@ -210,10 +244,12 @@ pub(super) async fn poll_members(
     trigger: &TriggerId,
     spec: &TaskSpec,
     set: &OperatorSet,
-    note_capacity: impl Fn(u32),
+    mut note_load: impl FnMut(Load),
 ) -> Result<Bytes, GatherError> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let time = ctx.extra_time(spec.bundle_digest);
+    let is_slow = !time.is_zero();
+    let backoff = if is_slow { POLL_BACKOFF } else { Backoff::new(ctx.timeouts.retry_first, Duration::from_secs(1)) };
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
     let quorums = &ctx.authority.pins.requirement(&spec.quorums).await?.quorums;
@@ -222,13 +258,13 @@ pub(super) async fn poll_members(
         Rules { question, set, quorums, max_bytes, requires_agreement, now: 0, oldest: MAX_GATHERED_AGE + time };
     // A member's call may first have to wait for another one.
     let deadline = ctx.now() + 2 * time + GATHER_TIMEOUT;
-    let mut round = Round { set, quorums, members: BTreeMap::new(), deadline, wait, reached_at: None };
+    let mut round = Round { set, quorums, members: BTreeMap::new(), deadline, wait, is_slow, reached_at: None };
     let mut replies = FuturesUnordered::new();
     for (node, position, author) in observers(ctx, set).await {
         let status = Status::Awaited(ctx.now() + GATHER_TIMEOUT);
-        let reason = "it does not reply".to_owned();
+        let reason = if is_slow { "it does not reply" } else { "it is too slow" }.to_owned();
         round.members.insert(node, Member { position, author, status, capacity: None, polls: 0, reason });
-        replies.push(ask(ctx, service, &query, node, Duration::ZERO));
+        replies.push(ask(ctx, service, &query, is_slow, node, Duration::ZERO));
     }
     let mut has_new_values = false;
     let mut next_review = Duration::ZERO;
@@ -242,25 +278,33 @@ pub(super) async fn poll_members(
             rules.now = service.time();
             member.receive(node, reply, &rules, now);
             has_new_values |= member.has_given();
+            // The schedule cancels only the slow rounds of a former leader.
+            if matches!(member.status, Status::Awaited(_)) && !is_slow && !ctx.leads() {
+                member.status = Status::Failed;
+            }
             if matches!(member.status, Status::Awaited(_)) {
-                replies.push(ask(ctx, service, &query, node, POLL_BACKOFF.delay(member.polls - 1)));
+                replies.push(ask(ctx, service, &query, is_slow, node, backoff.delay(member.polls - 1)));
                 if member.polls > 1 && now < next_review {
                     continue;
                 }
+            } else if !is_slow {
+                // Replies that have already arrived count even if `wait` is zero.
+                next_review = now;
+                continue;
             }
         }
-        next_review = now + REVIEW_INTERVAL;
         for node in round.expire(now) {
-            replies.push(ask(ctx, service, &query, node, REVIEW_INTERVAL));
+            replies.push(ask(ctx, service, &query, is_slow, node, REVIEW_INTERVAL));
         }
-        if let Some(capacity) = round.shared_capacity(now) {
-            note_capacity(capacity);
-        }
-        match round.next_step(now) {
+        note_load(round.load(now));
+        let step = round.next_step(now);
+        next_review = round.next_review(now);
+        match step {
             Step::Fail => return Err(round.failure()),
             Step::Combine { is_last } if is_last || has_new_values => {
                 let combined = combined_request(ctx, observer, trigger, spec, &rules, round.entries()).await;
-                if is_last || combined.is_ok() {
+                let may_improve = is_slow || matches!(combined, Err(GatherError::Differ(_)));
+                if is_last || combined.is_ok() || !may_improve {
                     return combined;
                 }
                 has_new_values = false;
@@ -297,7 +341,15 @@ mod tests {
             members.insert(*node, Member { position: 0, author, status, capacity, polls: 0, reason: String::new() });
         }
         let deadline = 200 * SECOND;
-        test(&mut Round { set: &sim.set, quorums: &quorums, members, deadline, wait: SECOND, reached_at: None })
+        test(&mut Round {
+            set: &sim.set,
+            quorums: &quorums,
+            members,
+            deadline,
+            wait: SECOND,
+            is_slow: true,
+            reached_at: None,
+        })
     }
 
     fn steps<const N: usize>(statuses: [Status; 4], seconds: [u32; N]) -> [Step; N] {
@@ -326,6 +378,30 @@ mod tests {
         with_round([given(150), given(150), given(150), WORKING], |round| {
             assert_eq!(round.next_step(complaint_at.saturating_sub(5 * SECOND)), Step::Combine { is_last: true });
         });
+    }
+
+    #[test]
+    fn a_backdated_value_does_not_shorten_an_ordinary_round() {
+        with_round([given(0), given(250), given(250), WORKING], |round| {
+            round.is_slow = false;
+            round.wait = REVIEW_INTERVAL / 2;
+            assert!(round.expire(SECOND).is_empty());
+            assert_eq!(round.next_step(SECOND), Step::Wait);
+            assert_eq!(round.next_review(SECOND), SECOND + round.wait);
+        });
+    }
+
+    #[test]
+    fn a_silent_member_does_not_hold_the_slot_of_an_ordinary_round() {
+        for statuses in
+            [[given(250), given(250), given(250), WORKING], [Status::Failed, Status::Failed, given(250), WORKING]]
+        {
+            with_round(statuses, |round| {
+                round.is_slow = false;
+                assert_eq!((round.load(SECOND).is_decided, round.next_step(SECOND)), (true, Step::Wait));
+            });
+        }
+        with_round([given(250), given(250), Status::Failed, WORKING], |round| assert!(!round.load(SECOND).is_decided));
     }
 
     #[test]

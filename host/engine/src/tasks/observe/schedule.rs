@@ -1,13 +1,15 @@
-//! Runs the leader's gathers for a slow bundle in the background. Times are monotonic.
+//! Decides when the leader gathers observations. Times are monotonic.
 //!
-//! Nothing waits inside a creation. It fails with [`TriggerError::Observing`](crate::TriggerError::Observing), and its
-//! caller repeats it when the gather has ended. Capacity, bundle and terms are therefore checked again.
+//! Only as many gathers run as members with the threshold's stake can serve. With more, an ordinary round would time out
+//! in the members' queues, and the slow values of fast members would expire before the others have started.
 //!
-//! Only as many gathers run as members with the threshold's stake can work on at once. With more, the values of fast
-//! members would expire before the others have started.
+//! A creation waits for an ordinary gather. A slow one runs in the background: the creation fails with
+//! [`TriggerError::Observing`](crate::TriggerError::Observing), and its caller repeats it when the gather has ended.
+//! Capacity, bundle and terms are therefore checked again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use eigenshift_ledger::queue::QuestionId;
@@ -17,8 +19,10 @@ use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::gather::{GatherError, gather, log_outcome};
-use super::round::poll_members;
+use super::gather::{GatherError, log_outcome};
+use super::round::{Load, poll_members};
+use super::slots::Slots;
+use crate::chain::source_events::chain_tag;
 use crate::context::AvsContext;
 use crate::logic::Observer;
 use crate::tasks::observe::service::ObservationService;
@@ -39,6 +43,16 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(90);
 const RESULT_LIFETIME: Duration = Duration::from_secs(20);
 /// How long a reported failure is kept for concurrent callers.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(2);
+/// How long a slot or request waits for an ordinary round. With the round, it fits the 35 s of a forwarded request.
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+/// A round that is decided sooner shows that the members could also serve a queue in time.
+const QUICK_ROUND: Duration = Duration::from_secs(2);
+
+/// How many ordinary rounds may run beyond the members' capacity, after one that took `duration`. Without them, the round
+/// trip would limit the rate of quick calls.
+fn next_surplus(surplus: usize, duration: Duration) -> usize {
+    if duration < QUICK_ROUND { (surplus + 1).min(MAX_GATHERS) } else { 0 }
+}
 
 /// Kinds of work that take turns, so that a backlog of one starves no other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,21 +152,32 @@ impl Table {
     }
 }
 
-pub(crate) struct SlowGathers {
+pub(crate) struct Gathers {
     ctx: Arc<AvsContext>,
     service: Arc<ObservationService>,
     /// How many more tasks the cluster may open.
     free_tasks: fn(&State) -> usize,
     /// Lock order: never read the ledger while holding this.
     table: Mutex<Table>,
+    /// The ordinary rounds. Each chain has its own lanes, because the voters watch each chain's backlog separately.
+    rounds: Slots<(Lane, Option<u32>)>,
+    /// See [`next_surplus`].
+    surplus: AtomicUsize,
 }
 
-impl SlowGathers {
+impl Gathers {
     pub fn new(ctx: Arc<AvsContext>, service: Arc<ObservationService>, free_tasks: fn(&State) -> usize) -> Self {
-        Self { ctx, service, free_tasks, table: Mutex::default() }
+        Self {
+            ctx,
+            service,
+            free_tasks,
+            table: Mutex::default(),
+            rounds: Slots::default(),
+            surplus: AtomicUsize::new(0),
+        }
     }
 
-    /// Whether the trigger's gather is queued or running. Asking is cheap, and keeps the gather alive.
+    /// Whether the trigger's slow gather is queued or running. Asking is cheap, and keeps the gather alive.
     pub fn is_pending(&self, trigger: &TriggerId) -> bool {
         self.table.lock().jobs.get_mut(trigger).is_some_and(|job| {
             job.asked_at = self.ctx.now();
@@ -172,12 +197,12 @@ impl SlowGathers {
     /// Whether this leader or a former one has begun to gather for the trigger.
     pub fn has_started(&self, trigger: &TriggerId) -> bool {
         let bundle = self.ctx.ledger.read(|state| state.bundle);
-        self.block_of(trigger).is_some() || self.service.slow.has_started(trigger, bundle)
+        self.block_of(trigger).is_some() || self.service.values.has_started(trigger, bundle)
     }
 
     /// The starts of a timer's slots for which [`Self::has_started`] holds.
     pub fn slots(&self, name: &str) -> Vec<u64> {
-        let mut starts = self.service.slow.slots(name, self.ctx.ledger.read(|state| state.bundle));
+        let mut starts = self.service.values.slots(name, self.ctx.ledger.read(|state| state.bundle));
         starts.extend(self.table.lock().jobs.keys().filter_map(|trigger| trigger.slot_of(name)));
         starts
     }
@@ -192,9 +217,49 @@ impl SlowGathers {
         set: &Arc<OperatorSet>,
     ) -> Result<Bytes, GatherError> {
         if self.ctx.extra_time(spec.bundle_digest).is_zero() {
-            return Box::pin(gather(&self.ctx, &self.service, observer, trigger, spec, set)).await;
+            return Box::pin(self.gather_in_turn(observer, trigger, spec, set)).await;
         }
         self.join_or_start(trigger, cause, spec, set)
+    }
+
+    /// Runs an ordinary round once the members have capacity for it. All of them derive that from the same bundle.
+    async fn gather_in_turn(
+        &self,
+        observer: &dyn Observer,
+        trigger: &TriggerId,
+        spec: &TaskSpec,
+        set: &OperatorSet,
+    ) -> Result<Bytes, GatherError> {
+        let ctx = &self.ctx;
+        let question = QuestionId::of_trigger(trigger, spec.reference_block.number);
+        let lane = ctx.ledger.read(|state| Lane::of(state, trigger, question));
+        let chain = question.map(|id| chain_tag(id.position.log_index));
+        let premises = || {
+            let is_late = ctx.time_left(trigger, spec.reference_time) == Some(Duration::ZERO);
+            (ctx.leads(), ctx.ledger.read(|state| state.activations), is_late)
+        };
+        let before = premises();
+        let capacity = observer.max_concurrent_calls();
+        let surplus = &self.surplus;
+        let turn = self.rounds.acquire((lane, chain), question, move || capacity + surplus.load(Ordering::Relaxed));
+        let mut slot = if question.is_some() { Some(turn.await) } else { ctx.env.timeout(TURN_TIMEOUT, turn).await };
+        if slot.is_none() {
+            return Err(GatherError::QueueFull);
+        }
+        // The caller starts over.
+        if premises() != before {
+            return Err(GatherError::Pending);
+        }
+        let started = ctx.now();
+        let free_slot = |load: Load| {
+            if let Some(_slot) = slot.take_if(|_| load.is_decided) {
+                let duration = ctx.now().saturating_sub(started);
+                surplus.store(next_surplus(surplus.load(Ordering::Relaxed), duration), Ordering::Relaxed);
+            }
+        };
+        let result = poll_members(ctx, &self.service, observer, trigger, spec, set, free_slot).await;
+        log_outcome(trigger, spec, &result);
+        result
     }
 
     fn join_or_start(
@@ -209,7 +274,7 @@ impl SlowGathers {
         let question = QuestionId::of_trigger(trigger, spec.reference_block.number);
         let (lane, activations) = ctx.ledger.read(|state| (Lane::of(state, trigger, question), state.activations));
         // Collecting what the members have begun needs no further capacity.
-        let has_started = self.service.slow.has_started(trigger, spec.bundle_digest);
+        let has_started = self.service.values.has_started(trigger, spec.bundle_digest);
         let mut table = self.table.lock();
         if table.jobs.is_empty() || table.activations < activations {
             *table = Table { activations, last_lane: table.last_lane, ..Table::default() };
@@ -278,7 +343,7 @@ impl SlowGathers {
         }
         let (bundle, activations, free_tasks) =
             ctx.ledger.read(|state| (state.bundle, state.activations, (self.free_tasks)(state)));
-        let own = self.service.slow.in_demand(bundle, now);
+        let own = self.service.values.in_demand(bundle, now);
         let leads = ctx.leads();
         let late = self.too_late();
         let mut table = self.table.lock();
@@ -305,7 +370,11 @@ impl SlowGathers {
         }
         let logic = ctx.logic_of(&spec);
         let observer = logic.as_ref().and_then(|logic| logic.observer());
-        let note_capacity = |capacity: u32| self.table.lock().capacity = capacity as usize;
+        let note_capacity = |load: Load| {
+            if let Some(capacity) = load.capacity {
+                self.table.lock().capacity = capacity as usize;
+            }
+        };
         let result = match observer {
             Some(observer) => {
                 Box::pin(poll_members(ctx, &self.service, observer, &trigger, &spec, &set, note_capacity)).await
@@ -361,6 +430,12 @@ mod tests {
         let mut lanes = vec![Lane::Event; 1000];
         lanes.extend([Lane::Retry, Lane::Application]);
         assert_eq!(admitted(queued(5, &lanes), 256, Vec::new()), [0, 1, 2, 1000, 1001]);
+    }
+
+    #[test]
+    fn only_quick_rounds_may_exceed_the_capacity() {
+        let after = |millis: &[u64]| millis.iter().copied().map(Duration::from_millis).fold(0, next_surplus);
+        assert_eq!([after(&[150; 20]), after(&[2000; 20]), after(&[150, 150, 5000])], [20, 0, 0]);
     }
 
     #[test]

@@ -11,12 +11,11 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OnceCell, Semaphore};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::authority::candidate::Claims;
-use crate::authority::inquiry::Inquiry;
 use crate::authority::observations::Check;
 use crate::authority::refusal::NoResponse;
 use crate::chain::delegations::Credential;
@@ -24,12 +23,12 @@ use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
 use crate::health::Health;
-use crate::logic::observed::{ObservationRequest, Observed, SignedObservation, VALUE_LIFETIME, signed};
+use crate::logic::observed::{ObservationRequest, Observed, SignedObservation};
 use crate::logic::triggers::MAX_EARLY_MS;
 use crate::logic::{Callbacks, Observer};
 use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::observe::values::{SlowValues, record};
+use crate::tasks::observe::values::{MAX_CALLS, MAX_OBSERVATIONS, Values};
 use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::view::ClusterView;
@@ -39,37 +38,17 @@ use crate::util::cache::Cache;
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Maximum number of concurrent `observe` calls.
-const MAX_CONCURRENT_CALLS: usize = 64;
-/// Maximum number of cached observations whose tasks have not been created yet.
-const MAX_KEPT: usize = 4096;
 /// Maximum number of cached node keys of observers. Enough for all members and as many former members.
 const MAX_AUTHORS: usize = 2048;
 /// The ledger's limit for a timer name or request key.
 const MAX_NAME_BYTES: usize = 128;
 /// Bounds how often a leader can have a value replaced. It is just below the shortest delay between two attempts.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
-const SLOW_EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// This operator's value for one trigger.
-struct CachedObservation {
-    /// When a leader first requested this observation (monotonic), and the Raft term at that time.
-    since: Duration,
-    term: u64,
-    /// From the leader's first query: the hash of the request, and the number and timestamp of the reference block.
-    request: B256,
-    block: u64,
-    reference_time: u64,
-    /// The time of the observation, and its value.
-    value: OnceCell<(u64, Bytes)>,
-}
 
 pub(crate) struct ObservationService {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
-    /// Keyed by trigger and bundle digest.
-    kept: Mutex<BTreeMap<(TriggerId, B256), Arc<CachedObservation>>>,
-    pub slow: SlowValues,
+    pub(super) values: Values,
     entry_added: Notify,
     calls: Semaphore,
     /// When this process started (monotonic).
@@ -77,7 +56,7 @@ pub(crate) struct ObservationService {
     /// Node keys of observers. An observer may leave the cluster before its task arrives, and the ledger then no longer has its key.
     authors: Mutex<BTreeMap<NodeId, Credential>>,
     /// For questions whose results differed: after how many failed attempts this node last dropped its value, and when (monotonic).
-    renewed: Cache<TriggerId, (u32, Duration), MAX_KEPT>,
+    renewed: Cache<TriggerId, (u32, Duration), MAX_OBSERVATIONS>,
 }
 
 fn not_observed_error(why: impl std::fmt::Display) -> RequestError {
@@ -98,13 +77,12 @@ impl From<NoResponse> for RequestError {
 
 impl ObservationService {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
-        let calls = Semaphore::new(MAX_CONCURRENT_CALLS);
+        let calls = Semaphore::new(MAX_CALLS);
         Self {
             started: ctx.now(),
             ctx,
             health,
-            kept: Mutex::default(),
-            slow: SlowValues::default(),
+            values: Values::default(),
             entry_added: Notify::new(),
             calls,
             authors: Mutex::default(),
@@ -166,7 +144,7 @@ impl ObservationService {
         }
         let is_slow = !ctx.extra_time(query.bundle).is_zero();
         let capacity = if is_slow { u32::try_from(logic.long_call_capacity()).unwrap_or(u32::MAX) } else { 0 };
-        if is_slow && let Some(polled) = self.slow.poll(ctx, query, leadership.term) {
+        if is_slow && let Some(polled) = self.values.poll(ctx, query, leadership.term) {
             ctx.slow.note_asked(&query.trigger, query.reference_block.number, ctx.now());
             return Ok(ObservationProgress { capacity, observation: polled? });
         }
@@ -186,19 +164,21 @@ impl ObservationService {
             self.check_refusals(&query.trigger)?;
         }
         self.cache_member_keys();
-        if is_slow {
-            if !matches!(query.trigger, TriggerId::Event { .. }) && waiting_bundle.is_none() {
-                Box::pin(self.follow_reorg(query)).await?;
-            }
-            self.slow.start(ctx, &self.health, inquiry, query, leadership.term)?;
+        if is_slow && !matches!(query.trigger, TriggerId::Event { .. }) && waiting_bundle.is_none() {
+            Box::pin(self.follow_reorg(query)).await?;
+        }
+        let ended = self.values.start(ctx, &self.health, inquiry, query, leadership.term)?;
+        self.entry_added.notify_one();
+        // This excuses the leader for later events. Half of the capacity is enough, because the rounds do not end together.
+        if is_slow || 2 * self.values.open_rounds(ctx.now()) >= observer.max_concurrent_calls() {
             ctx.slow.note_asked(&query.trigger, query.reference_block.number, ctx.now());
-            self.entry_added.notify_one();
+        }
+        if is_slow {
             return Ok(ObservationProgress { capacity, observation: None });
         }
-        let kept = self.cache_entry(query, leadership.term)?;
-        let (at, value) = kept.value.get_or_try_init(|| self.observe(&inquiry, query)).await?.clone();
-        let signature = ctx.ledger.key().sign(&signed(query.digest(ctx.identity), ctx.identity.node, at, &value));
-        Ok(ObservationProgress { capacity, observation: Some(SignedObservation { at, value, signature }) })
+        ended.cancelled().await;
+        let observation = self.values.poll(ctx, query, leadership.term).transpose()?.flatten();
+        Ok(ObservationProgress { capacity, observation })
     }
 
     /// Drops this operator's value once for each attempt that failed because the results differed. After any other failure,
@@ -217,8 +197,7 @@ impl ObservationService {
             .is_none_or(|(known, at)| known != attempts && ctx.now() >= at + MIN_RENEWAL_INTERVAL)
         {
             self.renewed.put(query.trigger.clone(), (attempts, ctx.now()));
-            self.kept.lock().remove(&(query.trigger.clone(), query.bundle));
-            self.slow.drop_given(ctx, query);
+            self.values.drop_given(ctx, query);
         }
     }
 
@@ -236,11 +215,11 @@ impl ObservationService {
         if !self.ctx.chain.is_canonical(query.reference_block).await? {
             return Err(RequestError::not_now("the reference block is not in its endpoint's chain"));
         }
-        if let Some(old) = self.slow.block_of(&query.trigger, query.bundle)
+        if let Some(old) = self.values.block_of(&query.trigger, query.bundle)
             && old != query.reference_block
             && self.is_reorged(old).await
         {
-            self.slow.cancel(&self.ctx, query, old);
+            self.values.cancel(&self.ctx, query, old);
         }
         Ok(())
     }
@@ -250,7 +229,7 @@ impl ObservationService {
     pub async fn adopted_block(&self, trigger: &TriggerId) -> Option<BlockRef> {
         let ctx = &self.ctx;
         let bundle = ctx.ledger.read(|state| state.bundle);
-        let block = self.slow.block_of(trigger, bundle)?;
+        let block = self.values.block_of(trigger, bundle)?;
         let is_before_slot = |time: u64| trigger.begins_after(time.saturating_mul(1000).saturating_add(MAX_EARLY_MS));
         let lag = ctx.setting(|settings| settings.reference_lag);
         ctx.authority.check_age(block.number, ctx.versions.get(bundle)?.as_ref(), lag).await.ok()?;
@@ -275,47 +254,6 @@ impl ObservationService {
             return Err(RequestCode::InvalidTask.error("its plugin rejected the question as invalid"));
         }
         Ok(())
-    }
-
-    /// Returns the cache entry for the trigger's value. The next leader gets the same value even if its reference block is newer, but no
-    /// leader can reuse a value that was observed at an old block.
-    fn cache_entry(&self, query: &ObservationRequest, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
-        let since = self.ctx.now();
-        let request = keccak256(&query.request);
-        let reference_time = query.reference_time;
-        let mut all = self.kept.lock();
-        if all.len() >= MAX_KEPT {
-            // Questions that have failed must not keep out the others.
-            all.retain(|_, kept| kept.value.initialized() || Arc::strong_count(kept) > 1);
-        }
-        if all.len() >= MAX_KEPT {
-            return Err(RequestError::not_now("too many of its observations are waiting for their tasks"));
-        }
-        let new = || {
-            Arc::new(CachedObservation {
-                since,
-                term,
-                request,
-                block: query.reference_block.number,
-                reference_time,
-                value: OnceCell::new(),
-            })
-        };
-        let kept = all.entry((query.trigger.clone(), query.bundle)).or_insert_with(new);
-        // If an earlier attempt ended without a value, replace its entry, so that the new request may differ.
-        if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
-            *kept = new();
-        }
-        self.entry_added.notify_one();
-        if kept.request != request || kept.reference_time.abs_diff(reference_time) > VALUE_LIFETIME.as_secs() {
-            return Err(not_observed_error("it received a different request for this trigger less than a minute ago"));
-        }
-        Ok(Arc::clone(kept))
-    }
-
-    async fn observe(&self, inquiry: &Inquiry, query: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
-        let value = inquiry.observe().await;
-        Ok((self.time(), record(&self.ctx, query, value)?))
     }
 
     fn cache_member_keys(&self) {
@@ -350,8 +288,7 @@ impl ObservationService {
     pub(crate) fn note_task(&self, task: &Task) -> BTreeMap<NodeId, Credential> {
         let ctx = &self.ctx;
         let bundle = task.spec.bundle_digest;
-        let own = self.kept.lock().remove(&(task.trigger.clone(), bundle));
-        if (own.is_some() || self.slow.remove(&task.trigger, bundle))
+        if self.values.remove(&task.trigger, bundle)
             && Observed::decode(&task.spec.request)
                 .is_none_or(|observed| observed.entries.iter().all(|entry| entry.node != ctx.identity.node))
         {
@@ -384,16 +321,11 @@ impl ObservationService {
         let ctx = &self.ctx;
         let mut last_complaint_term = 0;
         loop {
-            let oldest = self.kept.lock().values().map(|kept| kept.since).min();
-            let left = oldest.map(|oldest| (oldest + VALUE_LIFETIME).saturating_sub(ctx.now()));
-            let Some(left) = (if self.slow.is_empty() { left } else { Some(SLOW_EXPIRY_INTERVAL) }) else {
+            let Some(left) = self.values.until_expiry(ctx.now()) else {
                 self.entry_added.notified().await;
                 continue;
             };
             ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
-            let now = ctx.now();
-            let expired: Vec<_> =
-                self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
             let is_withheld = |trigger: &TriggerId, bundle: B256, block: u64, term: u64| {
                 // Where operators must agree, differing results are the usual reason. The backlog's check still applies.
                 let logic = ctx.versions.get(bundle);
@@ -404,14 +336,10 @@ impl ObservationService {
                         .ledger
                         .read(|state| state.term == term && state.bundle == bundle && !state.is_used_at(trigger, block))
             };
-            let withheld = expired.iter().find(|((trigger, bundle), kept)| {
-                kept.value.initialized() && is_withheld(trigger, *bundle, kept.block, kept.term)
-            });
-            let held = self.slow.expire(ctx);
-            let slow =
+            let held = self.values.expire(ctx);
+            let withheld =
                 held.iter().find(|(call, term)| is_withheld(&call.trigger, call.bundle, call.block.number, *term));
-            let term = withheld.map(|(_, kept)| kept.term).or(slow.map(|(_, term)| *term));
-            if let Some(term) = term.filter(|_| !ctx.leads()) {
+            if let Some(&(_, term)) = withheld.filter(|_| !ctx.leads()) {
                 last_complaint_term = term;
                 let evidence = "the leader has held this node's observation for a minute without creating a task";
                 complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;
