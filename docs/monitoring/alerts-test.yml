@@ -32,6 +32,22 @@ tests:
               description: "The node lists the health issues at /readyz."
   - interval: 1m
     input_series:
+      - series: 'eigenshift_reverted_timestamp_seconds{avs="x",instance="a"}'
+        values: 0 60x1500
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EigenShiftDataReverted
+      - eval_time: 2m
+        alertname: EigenShiftDataReverted
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "x was started on an old copy of its data on a"
+              description: "The node recovers automatically, but signs no earlier questions. Find out why it was restored, and make sure that no second copy runs. `eigenshift status` shows whether it needs help."
+      - eval_time: 1442m
+        alertname: EigenShiftDataReverted
+  - interval: 1m
+    input_series:
       - series: 'eigenshift_plugin_unapproved{avs="x",instance="a"}'
         values: 0 1x5
     alert_rule_test:

@@ -14,6 +14,11 @@ groups:
         annotations:
           summary: "{{ $labels.avs }} is not ready on {{ $labels.instance }}"
           description: The node lists the health issues at /readyz.
+      - alert: EigenShiftDataReverted
+        expr: eigenshift_reverted_timestamp_seconds > 0 and time() - eigenshift_reverted_timestamp_seconds < 86400
+        annotations:
+          summary: "{{ $labels.avs }} was started on an old copy of its data on {{ $labels.instance }}"
+          description: "The node recovers automatically, but signs no earlier questions. Find out why it was restored, and make sure that no second copy runs. `eigenshift status` shows whether it needs help."
       - alert: EigenShiftPluginWaits
         expr: eigenshift_plugin_unapproved > 0
         annotations:

@@ -205,6 +205,9 @@ impl Collector for NodeMetrics {
 
         let handles = avss.handles();
         let avs_label = |avs: &AvsHandle| ("avs", avs.service().avs.to_string());
+        let reversions = handles.iter().map(|avs| ([avs_label(avs)], avs.reverted_at()));
+        let help = "When this node last began to recover from an old copy of its data, or 0";
+        gauge(encoder, "reverted_timestamp_seconds", help, reversions)?;
         let statuses: Vec<_> = handles.iter().map(|avs| ([avs_label(avs)], avs.status())).collect();
         for (name, help, read) in GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;

@@ -25,7 +25,8 @@
 //!   snapshot, and of a membership that a lagging node can no longer judge.
 //! - Only voters are elected. Voters change one at a time, within the approved limit, and only an absent one loses its seat.
 //! - Each call is checked against the role of its [`Sender`], and [charged](Charge) to that member's budget, before it is served.
-//! - A node notices when its log [stalls](Group::stall) or has [reverted](Group::reverted), and when its [signing guard](Group::check_guard) has.
+//! - A node notices when its log [stalls](Group::stall) or has reverted, and when its [signing guard](Group::check_guard) has. It then
+//!   [recovers](Group::recovery), unless [a copy of it runs](Group::reverted).
 //! - A node serves a request only if the peer's TLS key belongs to the member named as the sender, and the cluster, epoch and group match.
 //! - A member without a listener never becomes a voter. Other hosts keep only its newest reversed connection.
 //! - All input from other hosts has a size limit, which is checked before decoding.
@@ -51,8 +52,8 @@ pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
 #[cfg(any(test, feature = "byzantine"))]
 pub use group::byzantine;
 pub use group::{
-    Applied, AskHandler, Charge, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Screen, Sender, Stall,
-    Timing,
+    Applied, AskHandler, Charge, Group, GroupOptions, Health, Leadership, PeerHealth, Recovery, RecoveryStage, Role,
+    Screen, Sender, Stall, Timing,
 };
 pub use machine::{ApprovedMembers, CommittedEntry, EntryPayload, MachineError, StateMachine};
 pub use peers::{Peer, PeerBook};

@@ -243,10 +243,10 @@ pub enum NodeError {
     /// The Raft group of the AVS ended with an error.
     #[error("the Raft group stopped on this node: {0}")]
     GroupStopped(String),
-    /// The Raft log or the signing guard lacks something that this node once stored. The data directory or the AVS's folder in it was
-    /// restored from a backup, the machine was rolled back, or a copy runs elsewhere. The node could vote or sign twice.
+    /// The node runs on an old copy of its data directory while another copy is running, so it stops for good. Keep the other one. An old
+    /// copy also gets this error if it asks to leave the cluster before it has recovered.
     #[error(
-        "node {node} runs on an old copy of its data directory, and has forgotten what it signed since; `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` rejoins under a new node id"
+        "node {node} runs on an old copy of its data directory, and has forgotten what it signed since; unless another copy is running, `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` rejoins under a new node id"
     )]
     Reverted {
         /// The node's id.

@@ -319,12 +319,7 @@ impl Start {
             bls_pool: node.bls_pool.clone(),
             io_pool: node.io_pool.clone(),
         };
-        let started = eigenshift_engine::avs::start(&node.env, engine).await;
-        if started.is_err() {
-            // The engine has the group check the signing guard.
-            node.check_reversion(&record, &group).await?;
-        }
-        let handle = started?;
+        let handle = eigenshift_engine::avs::start(&node.env, engine).await?;
         resources.handle = Some(handle.clone());
         node.totals.add_handle(&handle);
         // The signing guard exists now. The next start must find it.

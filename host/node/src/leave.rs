@@ -14,6 +14,7 @@ use crate::error::NodeError;
 use crate::identity::Record;
 use crate::launch::{AvsResources, GUARD_FILE};
 use crate::node::Inner;
+use crate::reversion;
 
 /// How long the cluster may take to remove this node.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,10 +92,15 @@ impl Inner {
             None => false,
         };
         self.check_reversion(record, group).await?;
+        let has_reverted = || group.recovery().borrow().is_some();
         let mut removed = group.removed();
         let mut is_removal_requested = false;
         let mut is_accepted = false;
         loop {
+            // A copy must not remove the node that is still running.
+            if has_reverted() {
+                return Err(Some(reversion::error(record)));
+            }
             let leadership = *group.leadership().borrow();
             match leadership.leader {
                 Some(leader) if leader == record.node => {
@@ -129,7 +135,9 @@ impl Inner {
                 None => {}
             }
             tokio::select! {
-                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(is_accepted && is_guard_current) },
+                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() {
+                    return Ok(is_accepted && is_guard_current && !has_reverted());
+                },
                 () = self.env.clock.sleep(RETRY_INTERVAL) => {}
             }
         }

@@ -1,5 +1,5 @@
-//! Keeps a node whose data directory has reverted from running again. Once its log has caught up, the other members' proof no longer
-//! shows anything, so the node records the verdict.
+//! Keeps a second copy of a node from running again. The other members' proof shows only while the first copy is active, so the node
+//! records the verdict. A node that has merely reverted [recovers](Group::recovery) instead.
 
 use eigenshift_consensus::Group;
 
@@ -14,12 +14,12 @@ fn content(record: &Record) -> Vec<u8> {
     format!("{} {}\n", record.cluster, record.node).into_bytes()
 }
 
-fn error(record: &Record) -> NodeError {
+pub(crate) fn error(record: &Record) -> NodeError {
     NodeError::Reverted { node: record.node, avs: record.service.avs.clone() }
 }
 
 impl Inner {
-    /// Fails if an earlier start has found a reversion.
+    /// Fails if an earlier start has found a running copy.
     pub async fn check_known_reversion(&self, record: &Record) -> Result<(), NodeError> {
         let path = self.directory(&record.service.avs).join(FILE);
         let found = self.disk(move |env| env.disk.read(&path, 1024).map_err(|error| directory_error(&path, &error)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_consensus::byzantine;
+use eigenshift_consensus::{Recovery, byzantine};
 use eigenshift_env::sim::Slowness;
 use eigenshift_node::RecoverRequest;
 use tokio::time::sleep;
@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, Operator, Order, until};
 use crate::report::{fail, untested};
 use crate::rounds::task;
-use crate::scenarios::until_elected;
-use crate::storm::recover;
+use crate::scenarios::{until_elected, wait_for};
+use crate::storm::{finish_one, recover};
 
 /// Scenarios with this prefix have four voters.
 pub const SCENARIO_PREFIX: &str = "halt-";
@@ -44,7 +44,7 @@ async fn check_unready(operator: &Operator, cause: &str) {
     }
 }
 
-/// A follower restarts on an earlier copy of its whole disk.
+/// A follower restarts on an earlier copy of its whole disk. It must sit out its forgotten votes, and then work under its own id.
 pub async fn restored_disk(cluster: Arc<Cluster>) {
     let (leader, followers) = leader_and_followers(&cluster).await;
     let Some(restored) = followers.first() else { return };
@@ -54,8 +54,15 @@ pub async fn restored_disk(cluster: Arc<Cluster>) {
     request(leader, 1).await;
     sleep(DETECTION_TIME).await;
     restored.end(Order::RestoreAll).await;
-    cluster.truth.has_lost_votes(node);
+    let avs = wait_for("the restored node runs", || restored.handle()).await;
+    let recovery = avs.group().recovery();
+    let is_pending = || recovery.borrow().is_some_and(Recovery::is_pending);
+    if !is_pending() || avs.identity().node != node {
+        fail("nobody votes twice under one id", format_args!("node {node} does not recover its votes"));
+    }
+    until("a restored node recovers", DETECTION_TIME * 4, || is_pending().then(|| "it still waits".to_owned())).await;
     recover(&cluster).await;
+    finish_one(&cluster).await;
 }
 
 /// Two of four voters acknowledge heartbeats, but store nothing.

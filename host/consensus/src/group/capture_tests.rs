@@ -191,7 +191,7 @@ async fn no_forgery_of_a_leader_voter_or_learner_changes_the_voters_or_stops_a_n
             for honest in attacker.victims.iter().map(|victim| cluster.node(victim.0)) {
                 assert_eq!(voter_sets(honest), only(&[1, 2, 3, 4]), "{forgery:?} of node {node}");
                 assert!(voted_for(honest) < Some(NodeId(5)), "{forgery:?} of node {node}");
-                assert_eq!((honest.stopped().borrow().clone(), *honest.reverted().borrow()), (None, Some(false)));
+                assert_eq!((honest.stopped().borrow().clone(), *honest.recovery().borrow()), (None, None));
                 // Let the next forgery reach its check.
                 honest.0.endpoint.elections.stop_shunning(NodeId(node));
             }

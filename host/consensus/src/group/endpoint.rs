@@ -232,6 +232,7 @@ impl Endpoint {
     }
 
     async fn dispatch(&self, from: NodeId, call: Call) -> CallResult {
+        self.elections.client.fence.admit(self.identity.node, &call).await?;
         match call {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
@@ -273,7 +274,9 @@ impl Endpoint {
     async fn query(&self, from: NodeId, query: Query, body: &[u8]) -> Option<CallReply> {
         let number = body.try_into().ok().map(u64::from_be_bytes);
         Some(answer(match query {
-            Query::ReachesVoters => self.elections.reaches_voters().await,
+            Query::ReachesVoters => {
+                !self.elections.client.fence.is_recovering() && self.elections.reaches_voters().await
+            }
             Query::SuspectsLeader => self.elections.failover.suspects_leader_of(number?).await,
             Query::IsVoter => self.elections.client.is_voter(NodeId(number?)),
             Query::IsAbsent => self.log.absences.is_absent(&self.elections, NodeId(number?)).await,

@@ -12,6 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 
 use super::Timing;
+use super::network::GroupClient;
 use super::progress::{Progress, Stall};
 use super::silence::SilenceTimeout;
 use crate::applier::Raft;
@@ -90,6 +91,11 @@ impl Heartbeater {
             .map(|heard| NodeId(heard.leader.node))
     }
 
+    /// The commit index in the last leader's last message.
+    pub(super) fn claimed_commit(&self) -> Option<u64> {
+        self.heard.lock().and_then(|heard| heard.commit)
+    }
+
     pub(super) fn stall(&self) -> Option<Stall> {
         self.progress.lock().stall(self.timing, self.env.clock.monotonic())
     }
@@ -115,14 +121,14 @@ impl Heartbeater {
     }
 
     /// Returns once openraft has stopped.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>, client: Arc<GroupClient>) {
         loop {
             self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.timing.heartbeat)).await;
             let is_leader = self.raft.metrics().borrow_watched().state.is_leader();
             self.observe_progress(is_leader);
             // openraft would campaign during a slow transfer, before `Group::transfer_leadership` reports the timeout.
             // Each write of the switch wakes openraft, so write only changes.
-            let may_campaign = !is_leader;
+            let may_campaign = !is_leader && !client.fence.is_recovering();
             if self.raft.runtime_config().is_elect_enabled() != may_campaign {
                 self.raft.runtime_config().elect(may_campaign);
             }

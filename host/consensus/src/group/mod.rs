@@ -26,6 +26,7 @@ mod options;
 mod progress;
 mod propose;
 mod query;
+mod recovery;
 mod refusals;
 mod silence;
 #[cfg(test)]
@@ -35,7 +36,7 @@ mod watermark;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -69,6 +70,8 @@ use network::{GroupClient, Network};
 use options::raft_config;
 pub use progress::Stall;
 pub(crate) use propose::Proposer;
+use recovery::Fence;
+pub use recovery::{Recovery, RecoveryStage};
 use watermark::{GuardCheck, ReversionCheck};
 
 /// Raft timeouts. All members of a group must use the same values.
@@ -152,7 +155,6 @@ struct GroupInner {
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<Option<u64>>,
     removed: watch::Receiver<bool>,
-    reverted: watch::Receiver<Option<bool>>,
     guard_check: mpsc::Sender<GuardCheck>,
     stopped: watch::Receiver<Option<String>>,
     stop: watch::Sender<bool>,
@@ -224,11 +226,13 @@ impl Group {
         approved_digest_in: Inspect<B256>,
         env: &Env,
     ) -> Result<Self, Error> {
-        let config = Arc::new(raft_config(&options)?);
+        let mut config = raft_config(&options)?;
         let GroupOptions { avs, cluster, epoch, node, key, has_voted, timing, min_absence, peers: book, .. } = options;
         let identity = Identity { cluster, epoch, node };
         let group_store = store.open_group(&avs, &identity, has_voted).await?;
         book.remember_former(group_store.former_members());
+        config.enable_elect = !group_store.was_recovering();
+        let (reverted_sender, reverted) = watch::channel(None);
         let (applied_sender, applied) = watch::channel(None);
         let (committed_sender, committed) = watch::channel(None);
         let (removed_sender, removed) = watch::channel(false);
@@ -266,11 +270,12 @@ impl Group {
             replies: parking_lot::Mutex::default(),
             min_absence,
             gate: Gate::new(env.clone()),
+            fence: Fence::new(reverted, group_store.was_recovering(), env.clock.unix_ms()),
             metrics: std::sync::OnceLock::new(),
             stop: stop_receiver.clone(),
             env: env.clone(),
         });
-        let raft = Raft::new(node.0, config, Network(Arc::clone(&client)), group_store.clone(), applier)
+        let raft = Raft::new(node.0, Arc::new(config), Network(Arc::clone(&client)), group_store.clone(), applier)
             .await
             .map_err(|fatal| Error::Stopped(fatal.to_string()))?;
         // This cannot fail, because nothing else sets the cell.
@@ -339,22 +344,12 @@ impl Group {
             removed: removed_sender,
             poll_interval: timing.election_max,
         };
-        let (reverted_sender, reverted) = watch::channel(None);
         let (guard_check, guard_check_receiver) = mpsc::channel(1);
-        let reversion = ReversionCheck {
-            client: Arc::clone(&client),
-            store: group_store,
-            applied: applied.clone(),
-            key,
-            found,
-            run: B256::from(env.random_32()),
-            needs_flush: AtomicBool::new(false),
-            reverted: reverted_sender,
-        };
+        let reversion = ReversionCheck::new(&endpoint.elections, group_store, key, reverted_sender);
         env.spawn(until_stopped(stop_receiver.clone(), check.run()));
         env.spawn(until_stopped(stop_receiver.clone(), failover.run()));
-        env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run()));
-        env.spawn(reversion.run(guard_check_receiver, stop_receiver.clone()));
+        env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run(Arc::clone(&client))));
+        env.spawn(reversion.run(found, applied.clone(), guard_check_receiver));
         env.spawn(until_stopped(stop_receiver.clone(), history.run()));
         env.spawn(until_stopped(stop_receiver.clone(), regain_leadership(raft.clone(), Arc::clone(&client))));
         env.spawn(until_stopped(stop_receiver, renew_snapshots(raft.clone(), Arc::clone(&client))));
@@ -373,7 +368,6 @@ impl Group {
             leadership,
             applied,
             removed,
-            reverted,
             guard_check,
             stopped,
             stop,

@@ -27,6 +27,7 @@ use tokio::sync::{Notify, watch};
 
 use super::Timing;
 use super::gate::{Charge, Gate};
+use super::recovery::Fence;
 use super::refusals::Refusals;
 use crate::peers::PeerBook;
 use crate::raft::{LogId, LogPayload, Member, MetricsWatch, Snapshot, Types, Vote};
@@ -90,6 +91,7 @@ pub(crate) struct GroupClient {
     /// See [`crate::GroupOptions::min_absence`].
     pub(crate) min_absence: Duration,
     pub(crate) gate: Gate,
+    pub(crate) fence: Fence,
     /// Set once openraft has started.
     pub(crate) metrics: OnceLock<MetricsWatch>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -164,6 +166,10 @@ impl GroupClient {
         call: Call,
         timeout: Duration,
     ) -> Result<CallReply, CallError> {
+        // A candidate votes for itself. Every campaign passes here.
+        if matches!(call, Call::Vote(_) | Call::PreVote(_)) && !self.fence.may_vote() {
+            return Err(CallError::Unreachable("this node's log may have reverted".to_owned()));
+        }
         let request = Request {
             cluster: self.identity.cluster,
             epoch: self.identity.epoch,

@@ -2,7 +2,8 @@
 //!
 //! A *watermark* is this node's signature over the index of an entry that it has stored and applied. Its log never ends before that entry
 //! again. The node leaves watermarks with a few other members, its *witnesses*, which return the highest one that they had. One that
-//! exceeds what the node remembers is proof: a witness can withhold it, but cannot forge it.
+//! exceeds what the node remembers is proof: a witness can withhold it, but cannot forge it. The node then
+//! [recovers](super::recovery).
 //!
 //! The host's signing guard is a separate file, and can change while the log does not. So its write count has watermarks of its own. The
 //! count is also stored with the log, which detects an old guard beside a current log without any witness.
@@ -17,14 +18,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use eigenshift_types::{B256, NodeId, NodeKey, NodeSignature, frame};
 use futures::FutureExt;
-use futures::future::{join, join_all};
+use futures::StreamExt;
+use futures::future::{BoxFuture, join3};
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::network::GroupClient;
 use super::query::Query;
-use super::{Group, until_stopped};
+use super::recovery::Recovery;
+use super::{Group, Heartbeater, until_stopped};
+use crate::applier::Raft;
 use crate::peers::{Peer, PeerBook};
 use crate::store::{GroupStore, Identity};
 use crate::transport::Lane;
@@ -33,7 +38,7 @@ use crate::transport::rpc::CallReply;
 /// The members that follow a node in the order of ids are its witnesses.
 const NEIGHBOURS: usize = 3;
 /// Time between two exchanges while the log grows.
-const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 /// The same for an idle group. A witness that restarts loses its watermarks.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between two exchanges of the guard's watermark. After a longer pause, a write is reported at once.
@@ -47,9 +52,20 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Watermark {
     /// A log index, or the guard's write count.
     pub(super) index: Option<u64>,
-    /// Random, and new at each start of the group.
+    /// 16 random bytes that are new at each start of the group, 8 zero bytes, and the signer's Unix time in milliseconds. Release 0.5
+    /// uses 32 random bytes. Witnesses do not read it.
     pub(super) run: B256,
     pub(super) signature: NodeSignature,
+}
+
+impl Watermark {
+    pub(super) fn signed_ms(&self) -> Option<u64> {
+        u64::try_from(u128::from_be_bytes(*self.run.0.last_chunk()?)).ok()
+    }
+
+    fn is_same_run(&self, other: &Self) -> bool {
+        self.run.0.first_chunk::<16>() == other.run.0.first_chunk::<16>()
+    }
 }
 
 /// The highest watermark of each member that has this node as a witness.
@@ -74,29 +90,27 @@ impl Witness {
 
 pub(super) struct ReversionCheck {
     pub(super) client: Arc<GroupClient>,
+    pub(super) raft: Raft,
+    pub(super) heartbeater: Arc<Heartbeater>,
     pub(super) store: GroupStore,
-    pub(super) applied: watch::Receiver<Option<u64>>,
-    pub(super) key: Arc<NodeKey>,
-    /// Index of the last entry that was on disk when the group started.
-    pub(super) found: Option<u64>,
+    key: Arc<NodeKey>,
     /// See [`Watermark::run`].
-    pub(super) run: B256,
+    run: B256,
     /// Whether the store may hold a write count that is not durable yet.
-    pub(super) needs_flush: AtomicBool,
-    pub(super) reverted: watch::Sender<Option<bool>>,
+    needs_flush: AtomicBool,
+    reverted: watch::Sender<Option<bool>>,
 }
 
 /// The arguments of [`Group::check_guard`].
 pub(super) struct GuardCheck {
     writes: watch::Receiver<u64>,
-    /// Dropped without a message if the guard has reverted.
-    passed: oneshot::Sender<()>,
+    checked: oneshot::Sender<()>,
 }
 
 /// One series of watermarks: those of the log, or those of the signing guard.
 struct Series {
     query: Query,
-    /// The value on disk when this run began.
+    /// The value on disk when this run began, or when its last recovery ended.
     found: Option<u64>,
     /// The value in this run's previous watermark.
     earlier: Option<u64>,
@@ -107,8 +121,40 @@ fn message(query: Query, identity: &Identity, index: Option<u64>, run: B256) -> 
     frame::canonical(&(domain, identity.cluster, identity.epoch, identity.node, index, run))
 }
 
+fn stamped(mut run: B256, unix_ms: u64) -> B256 {
+    if let Some(time) = run.0.last_chunk_mut() {
+        *time = u128::from(unix_ms).to_be_bytes();
+    }
+    run
+}
+
 impl ReversionCheck {
-    pub(super) async fn run(self, mut guard: mpsc::Receiver<GuardCheck>, stop: watch::Receiver<bool>) {
+    pub(super) fn new(
+        elections: &super::ElectionCheck,
+        store: GroupStore,
+        key: Arc<NodeKey>,
+        reverted: watch::Sender<Option<bool>>,
+    ) -> Self {
+        Self {
+            client: Arc::clone(&elections.client),
+            raft: elections.raft.clone(),
+            heartbeater: Arc::clone(&elections.heartbeater),
+            store,
+            key,
+            run: B256::from(elections.client.env.random_32()),
+            needs_flush: AtomicBool::new(false),
+            reverted,
+        }
+    }
+
+    /// `found` is the index of the last entry that was on disk when the group started.
+    pub(super) async fn run(
+        self,
+        found: Option<u64>,
+        applied: watch::Receiver<Option<u64>>,
+        mut guard: mpsc::Receiver<GuardCheck>,
+    ) {
+        let stored = self.store.guard_writes();
         let mut writes = None;
         let watch_guard = async {
             let Some(check) = guard.recv().await else { return };
@@ -117,71 +163,116 @@ impl ReversionCheck {
             writes = Some(check.writes.clone());
             self.watch_guard(check).await;
         };
-        until_stopped(stop, join(self.watch_log(), watch_guard).map(drop)).await;
+        let stop_waiting = async {
+            self.client.env.clock.sleep(REPLY_TIMEOUT).await;
+            self.publish_first_verdict();
+        };
+        let watching = join3(self.watch_log(found, applied), watch_guard, stop_waiting);
+        until_stopped(self.client.stop.clone(), watching.map(drop)).await;
         // The last writes may have come within `GUARD_SAVE_INTERVAL`. The group cannot start again while this holds its store.
         let count = writes.map_or(0, |writes| *writes.borrow());
-        if count > self.store.guard_writes() && self.store.save_guard_writes(&self.client.identity, count).await.is_ok()
-        {
+        if count > stored && self.store.save_guard_writes(&self.client.identity, count).await.is_ok() {
             self.store.flush().await.ok();
         }
     }
 
-    /// Returns once it has proof of a reversion.
-    async fn watch_log(&self) {
-        let clock = &self.client.env.clock;
-        let mut series = Series { query: Query::Watermark, found: self.found, earlier: None };
-        let mut index = None;
+    fn publish_first_verdict(&self) {
+        self.reverted.send_modify(|verdict| *verdict = verdict.or(Some(false)));
+    }
+
+    /// Returns once it has proof that a copy of this node runs.
+    async fn watch_log(&self, found: Option<u64>, applied: watch::Receiver<Option<u64>>) {
+        let fence = &self.client.fence;
+        let mut series = Series { query: Query::Watermark, found, earlier: None };
+        // On slow links, a proof may come too late for the first verdict. Votes wait for it.
+        if !fence.is_recovering() {
+            self.check(&mut series, None, self.client.timing.election_max.max(REPLY_TIMEOUT)).await;
+        }
+        fence.is_checked.store(true, Ordering::Release);
+        self.publish_first_verdict();
+        let mut recoveries = fence.recovery.subscribe();
         loop {
-            let is_reverted = self.is_reverted(&mut series, index).await;
-            self.reverted.send_modify(|verdict| *verdict = Some(is_reverted || *verdict == Some(true)));
-            if is_reverted {
+            tokio::select! {
+                biased;
+                _ = recoveries.wait_for(|recovery| recovery.is_some_and(Recovery::is_pending)) => {}
+                () = self.leave_log_watermarks(&mut series, &applied) => {}
+            }
+            let Some(index) = self.recover().await else {
+                self.reverted.send_replace(Some(true));
                 return;
-            }
-            let due = clock.monotonic() + IDLE_INTERVAL;
-            while index == series.earlier && clock.monotonic() < due {
-                clock.sleep(EXCHANGE_INTERVAL).await;
-                let applied = *self.applied.borrow();
-                // Until the commit index is durable too, a leader could make this node drop the entry after a crash.
-                let needs_flush = self.needs_flush.swap(false, Ordering::Relaxed) || applied > index;
-                if needs_flush && self.store.flush().await.is_ok() {
-                    index = applied;
-                }
-            }
+            };
+            series = Series { query: Query::Watermark, found: Some(index), earlier: Some(index) };
         }
     }
 
-    /// Returns once it has proof of a reversion.
-    async fn watch_guard(&self, GuardCheck { mut writes, passed }: GuardCheck) {
+    /// Returns once it has begun a recovery.
+    async fn leave_log_watermarks(&self, series: &mut Series, applied: &watch::Receiver<Option<u64>>) {
         let clock = &self.client.env.clock;
-        let found = *writes.borrow_and_update();
-        let mut series = Series { query: Query::GuardWatermark, found: Some(found), earlier: None };
-        let is_reverted = found < self.store.guard_writes() || self.is_reverted(&mut series, Some(found)).await;
-        if !is_reverted {
-            // The caller may have been cancelled. After a reversion, `passed` lives until the verdict is published below.
-            passed.send(()).ok();
-            let saving = self.save_guard_writes(writes.clone());
-            let exchanging = async {
-                loop {
-                    clock.sleep(GUARD_EXCHANGE_INTERVAL).await;
-                    tokio::select! {
-                        biased;
-                        Ok(()) = writes.changed() => {}
-                        () = clock.sleep(IDLE_INTERVAL) => {}
-                    }
-                    let count = *writes.borrow_and_update();
-                    if self.is_reverted(&mut series, Some(count)).await {
-                        return;
-                    }
+        let mut index = series.earlier;
+        while !self.client.fence.is_recovering() {
+            let due = clock.monotonic() + IDLE_INTERVAL;
+            while index == series.earlier && clock.monotonic() < due {
+                clock.sleep(EXCHANGE_INTERVAL).await;
+                let applied = *applied.borrow();
+                // Until the commit index is durable too, a leader could make this node drop the entry after a crash.
+                let needs_flush = self.needs_flush.swap(false, Ordering::Relaxed) || applied > index;
+                if needs_flush && self.store.flush().await.is_ok() {
+                    index = index.max(applied);
                 }
-            };
-            tokio::select! {
-                biased;
-                () = saving => {}
-                () = exchanging => {}
             }
+            self.check(series, index, REPLY_TIMEOUT).await;
         }
-        tracing::warn!(group = %self.client.group, "the signing guard lacks writes that this node has made");
-        self.reverted.send_replace(Some(true));
+    }
+
+    /// Never returns.
+    async fn watch_guard(&self, GuardCheck { mut writes, checked }: GuardCheck) {
+        let client = &self.client;
+        let clock = &client.env.clock;
+        let found = *writes.borrow_and_update();
+        let stored = self.store.guard_writes();
+        // A watermark beyond the log's own record shows that the log is an old copy too.
+        let mut first = Box::pin(async move {
+            let mut series = Series { query: Query::GuardWatermark, found: Some(found.max(stored)), earlier: None };
+            if !client.fence.is_recovering() {
+                self.check(&mut series, Some(found), client.timing.election_max.max(REPLY_TIMEOUT)).await;
+            }
+            series
+        });
+        let in_time = client.env.timeout(REPLY_TIMEOUT, &mut first).await;
+        if found < stored {
+            tracing::warn!(group = %client.group, "the signing guard lacks writes that this node has made");
+            self.begin_recovery(true, stored).await;
+        }
+        // The caller may have been cancelled.
+        checked.send(()).ok();
+        let saving = self.save_guard_writes(writes.clone());
+        let exchanging = async move {
+            let mut series = match in_time {
+                Some(series) => series,
+                None => first.await,
+            };
+            let mut recoveries = client.fence.recovery.subscribe();
+            loop {
+                clock.sleep(GUARD_EXCHANGE_INTERVAL).await;
+                tokio::select! {
+                    biased;
+                    Ok(()) = writes.changed() => {}
+                    () = clock.sleep(IDLE_INTERVAL) => {}
+                }
+                // A raised count would hide the watermarks of a copy.
+                drop(recoveries.wait_for(|recovery| !recovery.is_some_and(Recovery::is_pending)).await);
+                let raised = recoveries.borrow().map(|recovery| recovery.guard_writes);
+                series.found = series.found.max(raised);
+                series.earlier = series.earlier.max(raised);
+                let count = *writes.borrow_and_update();
+                self.check(&mut series, Some(count), REPLY_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = saving => {}
+            () = exchanging => {}
+        }
     }
 
     /// Never returns.
@@ -201,22 +292,31 @@ impl ReversionCheck {
         }
     }
 
-    /// Leaves a watermark with the witnesses. Returns whether one of them proves a reversion.
-    async fn is_reverted(&self, series: &mut Series, index: Option<u64>) -> bool {
+    /// Leaves a watermark with the witnesses. Begins a recovery if one of them proves a reversion.
+    async fn check(&self, series: &mut Series, index: Option<u64>, timeout: Duration) {
         let Series { query, found, earlier } = *series;
-        let run = self.run;
-        let identity = &self.client.identity;
-        let signature = self.key.sign(&message(query, identity, index, run));
-        let returned = self.exchange(query, &Watermark { index, run, signature }).await;
+        let own = self.sign(query, index);
         series.earlier = index;
-        // A virtual machine can also be reverted with its memory, and so within one run.
-        let is_forgotten = |mark: &Watermark| mark.index > if mark.run == run { earlier } else { found };
-        let is_own = |mark: &Watermark| {
-            self.key.public().verifies(&message(query, identity, mark.index, mark.run), &mark.signature)
-        };
-        // A witness could return the watermark that it has just received.
-        let is_echo = |mark: &Watermark| (mark.run, mark.index) == (run, index);
-        returned.iter().any(|mark| !is_echo(mark) && is_forgotten(mark) && is_own(mark))
+        let mut replies = self.exchange(query, &own, timeout);
+        while let Some(reply) = replies.next().await {
+            let Some(mark) = reply else { continue };
+            // A virtual machine can also be reverted with its memory, and so within one run.
+            let is_forgotten = mark.index > if mark.is_same_run(&own) { earlier } else { found };
+            // A witness could return the watermark that it has just received.
+            let is_echo = (mark.run, mark.index) == (own.run, index);
+            if !is_echo && is_forgotten && self.is_own(query, &mark) {
+                return self.begin_recovery(false, 0).await;
+            }
+        }
+    }
+
+    pub(super) fn sign(&self, query: Query, index: Option<u64>) -> Watermark {
+        let run = stamped(self.run, self.client.env.clock.unix_ms());
+        Watermark { index, run, signature: self.key.sign(&message(query, &self.client.identity, index, run)) }
+    }
+
+    pub(super) fn is_own(&self, query: Query, mark: &Watermark) -> bool {
+        self.key.public().verifies(&message(query, &self.client.identity, mark.index, mark.run), &mark.signature)
     }
 
     fn witnesses(&self) -> Vec<Peer> {
@@ -231,34 +331,38 @@ impl ReversionCheck {
         chosen.filter_map(|(_, node)| client.book.get(node)).collect()
     }
 
-    async fn exchange(&self, query: Query, own: &Watermark) -> Vec<Watermark> {
-        let call = &query.with(frame::canonical(own).into());
-        let replies = self.witnesses().into_iter().map(|peer| async move {
-            match self.client.call(peer.node, &peer.into(), Lane::Application, call.clone(), REPLY_TIMEOUT).await {
-                Ok(CallReply::Ask(reply)) => frame::from_canonical::<Option<Watermark>>(&reply).ok()?,
-                _ => None,
+    /// Yields what each witness returns, unverified.
+    pub(super) fn exchange(
+        &self,
+        query: Query,
+        own: &Watermark,
+        timeout: Duration,
+    ) -> FuturesUnordered<BoxFuture<'static, Option<Watermark>>> {
+        let call = query.with(frame::canonical(own).into());
+        let ask = |peer: Peer| {
+            let client = Arc::clone(&self.client);
+            let call = call.clone();
+            async move {
+                match client.call(peer.node, &peer.into(), Lane::Application, call, timeout).await {
+                    Ok(CallReply::Ask(reply)) => frame::from_canonical::<Option<Watermark>>(&reply).ok().flatten(),
+                    _ => None,
+                }
             }
-        });
-        join_all(replies).await.into_iter().flatten().collect()
+            .boxed()
+        };
+        self.witnesses().into_iter().map(ask).collect()
     }
 }
 
 impl Group {
-    /// Whether this node has proof that its log or its [signing guard](Self::check_guard) lacks something that it once stored. It may then
-    /// have forgotten votes and signatures, and the host must stop it for good. `None` for up to a second after the start.
-    #[must_use]
-    pub fn reverted(&self) -> watch::Receiver<Option<bool>> {
-        self.0.reverted.clone()
-    }
-
     /// Checks the host's signing guard against the write counts that this node has recorded, and records its counts from now on.
-    /// [`Self::reverted`] reports a proof, also one that arrives later. Returns false if there is one, or if the group has stopped.
+    /// [`Self::recovery`] reports a proof, also one that arrives later. Returns false if the group has stopped.
     ///
     /// Call this once, before the guard is written to. `writes` must count only durable writes: otherwise a crash looks like a reversion.
     #[eigenshift_env::boxed]
     pub async fn check_guard(&self, writes: watch::Receiver<u64>) -> bool {
-        let (passed, verdict) = oneshot::channel();
-        self.0.guard_check.try_send(GuardCheck { writes, passed }).is_ok() && verdict.await.is_ok()
+        let (checked, verdict) = oneshot::channel();
+        self.0.guard_check.try_send(GuardCheck { writes, checked }).is_ok() && verdict.await.is_ok()
     }
 }
 
@@ -267,18 +371,32 @@ mod tests {
     use eigenshift_env::sim::World;
 
     use super::*;
+    use crate::group::RecoveryStage;
     use crate::group::tests::{LATENCY, Told, three};
 
-    /// Sends node 2's guard watermark of an earlier run, with the signature for `signed_as`. Returns the count that the witness had.
-    async fn leave_watermark(group: &Group, witness: &Peer, signed_as: Query, count: u64) -> Option<u64> {
+    /// Sends a member's guard watermark of another run, with the signature for `signed_as`. Returns the count that the witness had.
+    async fn leave_watermark(group: &Group, witness: &Peer, signed_as: Query, count: u64, unix_ms: u64) -> Option<u64> {
         let client = &group.0.client;
         let index = Some(count);
-        let run = B256::ZERO;
-        let signature = NodeKey::from_seed(&[2; 32]).sign(&message(signed_as, &client.identity, index, run));
+        let run = stamped(B256::ZERO, unix_ms);
+        let key = NodeKey::from_seed(&[u8::try_from(group.node().0).unwrap(); 32]);
+        let signature = key.sign(&message(signed_as, &client.identity, index, run));
         let call = Query::GuardWatermark.with(frame::canonical(&Watermark { index, run, signature }).into());
         let reply = client.call(witness.node, &witness.clone().into(), Lane::Application, call, REPLY_TIMEOUT).await;
         let Ok(CallReply::Ask(reply)) = reply else { panic!("no watermark: {reply:?}") };
         frame::from_canonical::<Option<Watermark>>(&reply).unwrap()?.index
+    }
+
+    /// Lets a witness prove that a member's guard lacks a write.
+    async fn revert(group: &Group, witness: &Peer) {
+        leave_watermark(group, witness, Query::GuardWatermark, 6, 0).await;
+        assert!(group.check_guard(watch::Sender::new(5).subscribe()).await);
+    }
+
+    async fn later_stage(group: &Group) -> Option<RecoveryStage> {
+        tokio::time::sleep(IDLE_INTERVAL * 3).await;
+        let recovery = *group.recovery().borrow();
+        recovery.map(|recovery| recovery.stage)
     }
 
     #[tokio::test(start_paused = true)]
@@ -287,12 +405,44 @@ mod tests {
         for (signed_as, witnessed, is_reverted) in cases {
             let world = World::steady(LATENCY);
             let [(_leader, witness), (group, _), _third] = three(&world, &Told::default()).await;
-            leave_watermark(&group, &witness, signed_as, witnessed).await;
+            leave_watermark(&group, &witness, signed_as, witnessed, 0).await;
             let writes = watch::Sender::new(5);
-            assert_eq!(group.check_guard(writes.subscribe()).await, !is_reverted);
-            // The log's later verdicts must not replace this one.
-            tokio::time::sleep(EXCHANGE_INTERVAL * 2).await;
-            assert_eq!(*group.reverted().borrow(), Some(is_reverted));
+            assert!(group.check_guard(writes.subscribe()).await);
+            assert_eq!(group.0.client.fence.is_recovering(), is_reverted);
+            // The witness still holds the same watermark, which must not begin another recovery.
+            assert_eq!(later_stage(&group).await, is_reverted.then_some(RecoveryStage::Done));
+            assert_eq!(*group.reverted().borrow(), Some(false));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_watermark_from_after_the_start_of_a_recovery_stops_a_node() {
+        for is_copy in [false, true] {
+            let world = World::steady(LATENCY);
+            let [(_leader, witness), (group, _), _third] = three(&world, &Told::default()).await;
+            revert(&group, &witness).await;
+            tokio::time::sleep(EXCHANGE_INTERVAL).await;
+            let signed_ms = if is_copy { group.0.env.clock.unix_ms() } else { 1 };
+            leave_watermark(&group, &witness, Query::GuardWatermark, 7, signed_ms).await;
+            assert_eq!(later_stage(&group).await == Some(RecoveryStage::Done), !is_copy);
+            assert_eq!(*group.reverted().borrow(), Some(is_copy));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reverted_voters_without_an_intact_majority_neither_commit_nor_elect() {
+        let world = World::steady(LATENCY);
+        let [(intact, witness), (second, _), (third, _)] = three(&world, &Told::default()).await;
+        let committed = *intact.applied_index().borrow();
+        revert(&second, &witness).await;
+        revert(&third, &witness).await;
+        assert!(intact.propose(Bytes::from_static(b"not acknowledged")).await.is_err());
+        for group in [&second, &third] {
+            assert_eq!(later_stage(group).await, Some(RecoveryStage::NoMajority));
+        }
+        for group in [&intact, &second, &third] {
+            assert!(!group.leadership().borrow().ready);
+            assert_eq!(*group.applied_index().borrow(), committed);
         }
     }
 
@@ -306,8 +456,8 @@ mod tests {
             tokio::time::sleep(GUARD_EXCHANGE_INTERVAL * 2).await;
             writes.send_replace(count);
             tokio::time::sleep(GUARD_EXCHANGE_INTERVAL / 4).await;
-            assert_eq!(leave_watermark(&group, &witness, Query::GuardWatermark, 0).await, Some(count));
+            assert_eq!(leave_watermark(&group, &witness, Query::GuardWatermark, 0, 0).await, Some(count));
         }
-        assert_eq!(*group.reverted().borrow(), Some(false));
+        assert_eq!(*group.recovery().borrow(), None);
     }
 }

@@ -60,6 +60,8 @@ pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, L
     let guard_writes = read_meta::<(Identity, u64)>(&meta, group, key::GUARD_WRITES)?
         .filter(|(owner, _)| Some(owner) == identity.as_ref())
         .map_or(0, |(_, count)| count);
+    let was_recovering = read_meta::<(Identity, bool)>(&meta, group, key::RECOVERING)?
+        .is_some_and(|(owner, is_recovering)| is_recovering && Some(owner) == identity);
     let vote = read_meta::<VoteRecord>(&meta, group, key::VOTE)?.map(Into::into);
     let committed = read_meta::<LogIdRecord>(&meta, group, key::COMMITTED)?.map(Into::into);
     let former = read_meta(&meta, group, key::FORMER)?.unwrap_or_default();
@@ -80,7 +82,10 @@ pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, L
         last = Some(decode_entry(value.value(), index).map_err(|error| corrupt(error.to_string()))?.log_id());
     }
     let first = first.unwrap_or(0);
-    Ok((identity, LogView { vote, committed, purged, former, guard_writes, first, last, ..LogView::default() }))
+    Ok((
+        identity,
+        LogView { vote, committed, purged, former, guard_writes, was_recovering, first, last, ..LogView::default() },
+    ))
 }
 
 fn table_error(error: TableError) -> Error {

@@ -49,8 +49,10 @@ pub(super) struct LogView {
     pub(super) purged: Option<LogId>,
     /// Removed members, as they were when the log was opened.
     pub(super) former: Vec<Peer>,
-    /// The signing guard's write count, as it was when the log was opened.
+    /// The signing guard's highest write count.
     pub(super) guard_writes: u64,
+    /// Whether a recovery was unfinished when the log was opened.
+    pub(super) was_recovering: bool,
     /// The lowest index that the log can contain.
     pub(super) first: u64,
     pub(super) last: Option<LogId>,
@@ -163,14 +165,29 @@ impl GroupStore {
         self.enqueue(set(key::FORMER, former), None).await
     }
 
-    /// Returns the signing guard's write count that was stored before the log was opened.
+    /// Returns the signing guard's highest stored write count.
     pub(crate) fn guard_writes(&self) -> u64 {
         self.view.lock().guard_writes
     }
 
-    /// Stores the signing guard's write count. It is persisted together with the next write that a caller waits for.
+    /// Raises the signing guard's stored write count. It is persisted together with the next write that a caller waits for.
     pub(crate) async fn save_guard_writes(&self, owner: &Identity, count: u64) -> io::Result<()> {
-        self.enqueue(set(key::GUARD_WRITES, &(owner, count)), None).await
+        let highest = {
+            let mut view = self.view.lock();
+            view.guard_writes = view.guard_writes.max(count);
+            view.guard_writes
+        };
+        self.enqueue(set(key::GUARD_WRITES, &(owner, highest)), None).await
+    }
+
+    /// Whether a recovery was unfinished when the log was opened.
+    pub(crate) fn was_recovering(&self) -> bool {
+        self.view.lock().was_recovering
+    }
+
+    /// Waits until this and all earlier changes are durable.
+    pub(crate) async fn save_recovering(&self, owner: &Identity, is_recovering: bool) -> io::Result<()> {
+        self.write(set(key::RECOVERING, &(owner, is_recovering))).await
     }
 
     async fn enqueue(&self, change: Change, on_written: Option<OnWritten>) -> io::Result<()> {

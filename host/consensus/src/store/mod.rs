@@ -45,7 +45,9 @@ pub(crate) mod key {
     /// The write count of the host's signing guard, with the identity that it belongs to. Releases before 0.6 leave this record behind
     /// when they erase a log.
     pub(crate) const GUARD_WRITES: &str = "guard writes";
-    pub(crate) const ALL: [&str; 6] = [VOTE, COMMITTED, PURGED, IDENTITY, FORMER, GUARD_WRITES];
+    /// Whether the node is recovering from a reversion of its log. It has an identity for the same reason.
+    pub(crate) const RECOVERING: &str = "recovering";
+    pub(crate) const ALL: [&str; 7] = [VOTE, COMMITTED, PURGED, IDENTITY, FORMER, GUARD_WRITES, RECOVERING];
 }
 
 /// Capacity of the writer's queue. When it is full, the groups' tasks wait without blocking the runtime's threads.

@@ -503,15 +503,17 @@ fn records_on_disk_are_pinned() {
 }
 
 #[tokio::test]
-async fn a_guard_count_is_kept_only_for_the_identity_that_stored_it() {
+async fn a_guard_count_and_a_recovery_are_kept_only_for_the_identity_that_stored_them() {
     let former = Identity { node: NodeId(2), ..identity() };
     for (owner, expected) in [(identity(), 7), (former, 0)] {
         let directory = tempfile::tempdir().unwrap();
         let (store, log) = open(directory.path()).await;
         log.save_guard_writes(&owner, 7).await.unwrap();
+        log.save_guard_writes(&owner, 6).await.unwrap();
+        log.save_recovering(&owner, true).await.unwrap();
         drop(log);
         store.close().await;
         let (_store, log) = open(directory.path()).await;
-        assert_eq!(log.guard_writes(), expected);
+        assert_eq!((log.guard_writes(), log.was_recovering()), (expected, expected > 0));
     }
 }

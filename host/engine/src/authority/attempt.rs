@@ -101,6 +101,9 @@ impl Authority {
         candidate: &'a Candidate,
         cluster: &'a dyn Cluster,
     ) -> Result<Attempt<'a>, NoResponse> {
+        if self.own.guard.is_recovering() {
+            return Err(NoResponse::later(GuardError::Recovering));
+        }
         let rules = self.follow(&candidate.claims).await?;
         let question = candidate.question();
         let (mut stored, mut other_blocks) = self.read_guard(question, cluster).await.map_err(NoResponse::never)?;
@@ -178,9 +181,19 @@ impl Attempt<'_> {
         }
     }
 
+    /// Rule 7 of the signing guard. The check of the task's stakes verifies the timestamp of its block.
+    pub(super) fn may_have_forgotten(&self) -> bool {
+        let guard = &self.authority.own.guard;
+        guard.may_have_forgotten(&self.candidate.trigger, &self.candidate.spec)
+            && self.stored.permit.cutoff != Some(guard.cutoff())
+    }
+
     /// Checks everything that a new answer depends on.
     pub async fn authorize(&self) -> Result<Warrant<'_>, Unsigned> {
         let Self { authority, candidate, cluster, rules, .. } = *self;
+        if self.may_have_forgotten() {
+            return Err(Unsigned::Blocked(Blocker::LostGuard));
+        }
         let logic = authority.logic(candidate.spec.bundle_digest)?;
         authority.check_version(candidate.spec.bundle_digest, rules, cluster)?;
         let (mut warrant, set) = self.check(&logic).await?;

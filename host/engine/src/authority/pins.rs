@@ -95,6 +95,8 @@ struct Memory {
     former_quorums: Option<(Quorums, Duration)>,
     /// When the operator was last shown terms that lack its consent.
     disputed_at: Option<Duration>,
+    /// Whether the record may be from a backup. Stricter terms then get no cooldown, because this node may have pinned them before.
+    is_recovering: bool,
 }
 
 pub(crate) struct Pins {
@@ -218,9 +220,22 @@ impl Pins {
     /// Returns whether the offer replaces another one, and whether it has stood for the cooldown.
     fn note_offer(&self, offer: &Terms) -> (bool, bool) {
         let now = self.env.clock.monotonic();
-        let known = &mut self.memory.lock().offer;
+        let mut memory = self.memory.lock();
+        let cooldown = if memory.is_recovering { Duration::ZERO } else { self.cooldown };
+        let known = &mut memory.offer;
         let has_changed = known.take_if(|(known, _)| known != offer).is_some();
-        (has_changed, known.get_or_insert_with(|| (offer.clone(), now)).1 + self.cooldown <= now)
+        (has_changed, known.get_or_insert_with(|| (offer.clone(), now)).1 + cooldown <= now)
+    }
+
+    /// Drops the operator's consents from a record that may be from a backup. They may have been used up or withdrawn since.
+    pub async fn begin_recovery(&self) -> Result<(), TermsError> {
+        self.memory.lock().is_recovering = true;
+        self.change(&|record| Some(Record { consent: None, admitted: None, ..record? })).await
+    }
+
+    /// Call this once the node has caught up, and has followed the ledger's terms.
+    pub fn end_recovery(&self) {
+        self.memory.lock().is_recovering = false;
     }
 
     /// Describes what the operator must consent to before this node signs under `offer`.

@@ -99,7 +99,9 @@ impl From<SignError> for Unsigned {
         match error {
             SignError::Call(error) if error.blame() == Blame::Plugin => Self::PluginFailed(error),
             SignError::Call(error) => call_failed(error).into(),
-            SignError::Guard(error @ GuardError::OtherBlock(_)) => NoResponse::later(error).into(),
+            SignError::Guard(error @ (GuardError::OtherBlock(_) | GuardError::Recovering)) => {
+                NoResponse::later(error).into()
+            }
             error => NoResponse::never(error).into(),
         }
     }

@@ -13,8 +13,8 @@ use crate::logic::long_calls::{CallKey, Limits, LongCalls, Ticket};
 use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, answer, catch_panic};
 use crate::signing::bls_key::BlsKey;
-use crate::signing::guard::SignedResponse;
 use crate::signing::guard::locks::Answer;
+use crate::signing::guard::{GuardError, SignedResponse};
 
 /// The right to answer one task. It holds everything that the plugin and the key receive, so no later change of the ledger can swap an
 /// input. Only [`Attempt`] creates one.
@@ -99,6 +99,10 @@ impl<'a> Warrant<'a> {
             && !responses.iter().all(|response| only.contains(&domain.signed_digest(response.digest)))
         {
             return refuse("without its former signing guard, this node signs only the certified answer");
+        }
+        // The proof of a reversion may have arrived during the call.
+        if authority.own.guard.is_recovering() || (self.former_domains.is_none() && self.attempt.may_have_forgotten()) {
+            return Err(SignError::Guard(GuardError::Recovering));
         }
         // A fix may have become active during the call.
         if self.former_domains.is_none() && authority.check_version(spec.bundle_digest, rules, cluster).is_err() {

@@ -15,6 +15,7 @@
 //! - `costs`: the figures for the operator's overview of all AVSs.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority. [`captured`]: from a ledger that may be forged.
+//! - `reversion`: the recovery from an old copy of the data directory.
 //! - `retire`: graceful shutdown.
 
 mod applications;
@@ -28,6 +29,7 @@ mod leader_requests;
 pub mod questions;
 mod request_errors;
 mod retire;
+mod reversion;
 mod serve;
 mod source_chains;
 mod start;

@@ -16,7 +16,7 @@ use tracing::Span;
 
 use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
-use super::{AvsHandle, HostServices};
+use super::{AvsHandle, HostServices, reversion};
 use crate::applications::intake::Intake;
 use crate::authority::contract::Contract;
 use crate::authority::keys::{SigningKey, SigningKeys};
@@ -173,8 +173,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let open_file = move || Guard::open_at(&guard_env, &guard_path, owner, guard_service, fresh, head);
     let guard = io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??;
     if !group.check_guard(guard.writes()).await {
-        return Err(GuardError::Reverted.into());
+        return Err(GuardError::Closed.into());
     }
+    guard.watch_recovery(group.recovery());
     let contract = Contract::new(env.clone(), Arc::clone(&options.chain), service.service_manager);
     let pins =
         Pins::new(env.clone(), guard.clone(), io_pool.clone(), contract, options.settings_pause, options.min_threshold);
@@ -286,6 +287,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         stop,
     });
+
+    // Before any loop can pin terms.
+    reversion::record(&ctx).await?;
 
     let spending = Spending::open(file(options.spending), options.max_spending, sender.address()).await;
     let outbox = Arc::new(Outbox::new(ctx.clone(), sender.clone(), sender_account, spending));
@@ -430,9 +434,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         judge::watch_signers(health, sender, bls)
     });
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };
-    ctx.spawn_supervised((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| {
-        urls::publish(ctx, health, http, new)
+    ctx.spawn_supervised((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| async move {
+        reversion::until_no_copy_is_seen(&ctx).await;
+        urls::publish(ctx, health, http, new).await;
     });
+    ctx.spawn_supervised(ctx.clone(), reversion::run);
     ctx.spawn_supervised(handle.ballot.clone(), Ballot::run);
     ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.watch_delegations().await });
     ctx.spawn_supervised(ctx.clone(), terms::follow_ledger);

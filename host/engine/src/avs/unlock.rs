@@ -267,7 +267,9 @@ impl AvsHandle {
             has_waited: task.created_at != task.first_created_at
                 || QuestionId::of_task(task).is_some_and(|id| state.queue.waiting.contains_key(&id)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
-            has_lost_guard: is_lost(task.first_created_at) || QuestionId::of_task(task).is_some_and(is_older),
+            has_lost_guard: is_lost(task.first_created_at)
+                || ctx.guard.may_have_forgotten(&task.trigger, &task.spec)
+                || QuestionId::of_task(task).is_some_and(is_older),
         });
         let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
         let deferred = state.queue.waiting.iter().filter(|(_, waiting)| waiting.task.is_none());

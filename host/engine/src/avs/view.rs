@@ -9,7 +9,7 @@ use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
 use futures::future::{join_all, join3};
 use tracing::Instrument;
 
-use super::AvsHandle;
+use super::{AvsHandle, reversion};
 use crate::logic::catch_panic;
 use crate::logic::observed::{Entry, agreement_warning};
 use crate::results::{ReplyWhen, ResultError};
@@ -56,6 +56,10 @@ impl AvsHandle {
         if let Some(why) = halted {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
+        // The other checks would blame the network.
+        if let Some(why) = reversion::problem(&self.ctx) {
+            return vec![why];
+        }
         let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey_sample());
         let (mut problems, is_empty, ()) = checks.instrument(self.span.clone()).await;
         problems.extend(self.ctx.authority.pins.record().err().map(|error| error.to_string()));
@@ -84,6 +88,7 @@ impl AvsHandle {
             .chain(self.tally().iter().flat_map(TallyStatus::warnings))
             .chain(channel)
             .chain(revoked)
+            .chain(reversion::warning(&self.ctx))
             .chain(terms::status(&self.ctx).warnings)
             .chain(self.agreement_warning())
             .chain(self.batcher.warning())

@@ -1,16 +1,21 @@
 //! Data directories that are in use, corrupt, of another AVS, or of a removed node. The start fails and overwrites
-//! nothing.
+//! nothing. On an old copy of its directory, a node recovers.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use eigenshift_consensus::Recovery;
+use eigenshift_engine::answers::Answer;
 use eigenshift_engine::avs::StartError;
+use eigenshift_engine::avs::unlock::{Unlock, UnlockScope};
 use eigenshift_engine::guard::{Guard, GuardError, Owner};
 use eigenshift_env::Disk;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
+use eigenshift_ledger::Settings;
+use eigenshift_ledger::settings::Mode;
 use eigenshift_node::{Node, NodeError, identity};
-use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, within};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, until, within, within_long};
 use eigenshift_types::{Address, Outcome};
 
 fn refused<T>(result: Result<T, NodeError>) -> NodeError {
@@ -236,12 +241,19 @@ async fn a_guard_does_not_count_as_complete_after_a_forced_removal() {
     cluster.end().await;
 }
 
+type Backup = Vec<(PathBuf, Vec<u8>)>;
+
+fn back_up(folder: &Path) -> Backup {
+    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let copy =
+        |path: PathBuf| if path.is_dir() { back_up(&path) } else { vec![(path.clone(), std::fs::read(path).unwrap())] };
+    paths.flat_map(copy).collect()
+}
+
 /// Copies the files in an operator's folder `avs/ID`, and restarts its node, which then signs a task.
-async fn back_up_and_sign(cluster: &mut Cluster, number: usize) -> Vec<(PathBuf, Vec<u8>)> {
+async fn back_up_and_sign(cluster: &mut Cluster, number: usize) -> Backup {
     cluster.stop(number).await;
-    let entries = std::fs::read_dir(file(cluster, number, &format!("avs/{AVS}"))).unwrap();
-    let paths = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
-    let backup = paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect();
+    let backup = back_up(&file(cluster, number, &format!("avs/{AVS}")));
     cluster.run(number, cluster.native(number)).await;
     let index = cluster.request("after the backup", *b"x").await;
     let (task, _) = cluster.ended(index).await;
@@ -251,22 +263,84 @@ async fn back_up_and_sign(cluster: &mut Cluster, number: usize) -> Vec<(PathBuf,
 
 fn restore(backup: &[(PathBuf, Vec<u8>)]) {
     for (path, bytes) in backup {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, bytes).unwrap();
     }
 }
 
+/// Waits until the next request's reference block is newer than the node's recovery.
+async fn until_recovered(cluster: &Cluster, number: usize) {
+    let handle = cluster.handle(number);
+    let mut recovery = handle.group().recovery();
+    let is_done = |recovery: &Option<Recovery>| !recovery.is_some_and(Recovery::is_pending);
+    drop(within_long("the recovery", recovery.wait_for(is_done)).await.unwrap());
+    until("a later block", || cluster.chain.heads().borrow().timestamp > handle.reverted_at()).await;
+    cluster.blocks(5).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_guard_beside_a_current_log_is_detected_without_a_witness() {
-    let mut cluster = Cluster::start(Plan::of(1)).await;
+async fn a_restored_guard_beside_a_current_log_recovers_without_a_witness() {
+    let mut cluster = Cluster::start(Plan { real_time: true, ..Plan::of(1) }).await;
     let backup = back_up_and_sign(&mut cluster, 0).await;
-    cluster.stop(0).await;
-    for _ in 0..2 {
+    // The first recovery must not have lowered the count in the log, which the second one depends on.
+    for key in ["first", "second"] {
+        cluster.stop(0).await;
         restore(&backup);
-        let error = start_error(&cluster).await;
-        assert!(matches!(error, NodeError::Reverted { .. }), "{error:?}");
-        // The refused start must not have lowered the count in the log, which the second start then depends on.
-        std::fs::remove_file(file(&cluster, 0, &format!("avs/{AVS}/reverted"))).unwrap();
+        cluster.run(0, cluster.native(0)).await;
+        assert!(cluster.handle(0).group().recovery().borrow().is_some());
+        until_recovered(&cluster, 0).await;
+        let index = cluster.request(key, *b"x").await;
+        assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     }
+    let cutoff = cluster.handle(0).reverted_at();
+    cluster.stop(0).await;
+    cluster.run(0, cluster.native(0)).await;
+    let recovery = *cluster.handle(0).group().recovery().borrow();
+    assert_eq!((recovery, cluster.handle(0).reverted_at()), (None, cutoff));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_on_an_old_disk_signs_new_questions_without_a_command_but_not_an_old_one() {
+    let settings = |settings: &mut Settings| {
+        keep_leader(settings);
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 8;
+    };
+    let mut cluster = Cluster::start(Plan { settings, real_time: true, ..Plan::of(3) }).await;
+    let id = cluster.handle(2).identity().node;
+    let directory = cluster.operators[2].directory.clone();
+    cluster.stop(2).await;
+    let backup = back_up(&directory);
+    cluster.run(2, cluster.native(2)).await;
+    // A quorum needs all three operators, so this question stays open.
+    cluster.operators[0].probe.hold_answers();
+    let old = cluster.request("old", *b"x").await;
+    cluster.answers_when("a signature", old, |answers| matches!(answers.get(&id), Some(Answer::Signed { .. }))).await;
+    // A start leaves the guard's watermark with the witnesses.
+    cluster.stop(2).await;
+    cluster.run(2, cluster.native(2)).await;
+    cluster.stop(2).await;
+    std::fs::remove_dir_all(&directory).unwrap();
+    restore(&backup);
+    cluster.run(2, cluster.native(2)).await;
+    until("the alert", || cluster.handle(2).reverted_at() > 0).await;
+    // The recovery outlasts a restart.
+    cluster.stop(2).await;
+    cluster.run(2, cluster.native(2)).await;
+    until_recovered(&cluster, 2).await;
+    assert_eq!(cluster.handle(2).identity().node, id);
+
+    cluster.release_answers();
+    let new = cluster.request("new", *b"y").await;
+    let (task, outcome) = cluster.ended(new).await;
+    assert_eq!((outcome, cluster.signers(&task)), (Outcome::Done, vec![0, 1, 2]));
+    let is_refused = || cluster.handle(2).blocked_questions().iter().any(|blocked| blocked.task == old);
+    until("the old question is refused", is_refused).await;
+    assert!(cluster.handle(0).read(|state| state.tasks[&old].certificates.is_empty()));
+    let unlock = Unlock { scope: UnlockScope::LostGuard, accept_two_answers: true };
+    assert_eq!(cluster.handle(2).unlock(unlock).await.unwrap().total, 1);
+    assert_eq!(cluster.ended(old).await.1, Outcome::Done);
     cluster.end().await;
 }
 

@@ -220,8 +220,7 @@ impl Cluster {
             Err(error) if self.truth.is_captured() && !matches!(error, NodeError::Paused) => Err(error),
             Err(NodeError::Paused) => node.resume(options()).await,
             Err(NodeError::Left) => node.rejoin(options()).await,
-            Err(error @ NodeError::Reverted { .. }) if operator.backup.lock().is_empty() => Err(error),
-            Err(NodeError::Removed { .. } | NodeError::LogLost { .. } | NodeError::Reverted { .. }) => {
+            Err(NodeError::Removed { .. } | NodeError::LogLost { .. }) => {
                 match node.remove(&self.service.avs, true).await {
                     Ok(()) => node.rejoin(options()).await,
                     Err(error) => Err(error),

@@ -138,6 +138,8 @@ pub struct Plan {
     pub anvil: Option<EthereumChain>,
     /// Time between two blocks of the chain in this process.
     pub block: Duration,
+    /// Whether that chain's timestamps match the system clock. Otherwise they begin at a fixed date in the past.
+    pub real_time: bool,
     /// Whether the test waits for an election, or for a member to be marked as down. If so, both take about three seconds. Otherwise they
     /// take about ten seconds, so that a stalled machine triggers neither.
     pub failover: bool,
@@ -160,6 +162,7 @@ impl Plan {
             compiler: Compiler::InThisProcess,
             anvil: None,
             block: BLOCK_INTERVAL,
+            real_time: false,
             failover: false,
             timing_factor: 1,
         }
@@ -264,7 +267,10 @@ impl Cluster {
             fund(anvil, &funded, U256::from(10).pow(U256::from(21))).await.unwrap();
             (Arc::new(anvil.clone()), None)
         } else {
-            let options = EmbeddedOptions { block_interval: plan.block, funded, ..EmbeddedOptions::default() };
+            let mut options = EmbeddedOptions { block_interval: plan.block, funded, ..EmbeddedOptions::default() };
+            if plan.real_time {
+                options.start_time = env.clock.unix_ms() / 1000;
+            }
             let chain = EmbeddedChain::start(options, &env).unwrap();
             chain.set_automine(true).await.unwrap();
             (Arc::new(chain.clone()), Some(chain))

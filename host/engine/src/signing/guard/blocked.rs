@@ -15,6 +15,7 @@ pub(crate) enum Blocker {
     /// That answer may be right, so it is listed only once an attempt has failed with it.
     #[error("this operator repeats the answer that it signed under an earlier bundle")]
     OldAnswer(B256),
+    /// Or this node, before its data was restored from a backup.
     #[error("an earlier node of this operator may have signed an answer, and this node lacks its signing guard")]
     LostGuard,
     #[error("index-taken: this operator has answered another question under the task's index")]

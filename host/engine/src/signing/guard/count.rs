@@ -30,11 +30,20 @@ impl Guard {
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<Option<Vec<AddedRecord>>, GuardError>,
     ) -> Result<(), GuardError> {
+        self.write_counted_from(0, change)
+    }
+
+    /// Like [`Self::write_counted`], and raises the count to at least `min_count`.
+    pub(super) fn write_counted_from(
+        &self,
+        min_count: u64,
+        change: impl FnOnce(&WriteTransaction) -> Result<Option<Vec<AddedRecord>>, GuardError>,
+    ) -> Result<(), GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut count: u64 = 0;
         database.write(|write| {
             let records = change(write)?;
-            count = read(write)?.saturating_add(1);
+            count = read(write)?.saturating_add(1).max(min_count);
             let record = frame::encode(VERSION, &count);
             write.open_table(SIGNED).map_err(storage)?.insert(COUNT_KEY, record.as_slice()).map_err(storage)?;
             Ok::<_, GuardError>(records.map(|mut records| {

@@ -7,6 +7,7 @@
 //! 4. A node gives no answer of its own if an earlier node of its account may have given one (`tasks::signer::lock_status`).
 //! 5. Retired keys sign for the sets that list them, through the same guard (`authority::keys`).
 //! 6. Pruning stays behind every question that may get another attempt (`floor`).
+//! 7. A guard that has reverted gives no new answer to a question from before its recovery (`cutoff`).
 //!
 //! Only the node's own operator can make an exception, with a [`Permit`]. The responses that were stored on earlier
 //! ledger versions count as locks whose bundle is unknown.
@@ -81,6 +82,9 @@ pub(crate) struct Permit {
     pub table_time: Option<u32>,
     /// Waives rule 4.
     pub accepts_lost_guard: bool,
+    /// Waives rule 7 for this cutoff only. A permit in a restored guard may have been used already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutoff: Option<u64>,
 }
 
 /// The record of one question.
@@ -264,6 +268,8 @@ impl Guard {
     /// Durably adds `granted` to the permits of all these questions, or of none.
     pub(crate) fn unlock(&self, questions: &[Question], granted: Permit) -> Result<(), GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
+        let accepts_two_answers = granted.accepts_lost_guard || granted.bundle.is_some();
+        let cutoff = Some(self.cutoff()).filter(|cutoff| accepts_two_answers && *cutoff > 0);
         database.write(|write| {
             for question in questions {
                 let Stored { lock, permit, .. } = self.stored_in(write, question)?;
@@ -272,6 +278,7 @@ impl Guard {
                     answers_again: granted.answers_again || permit.answers_again,
                     table_time: granted.table_time.or(permit.table_time),
                     accepts_lost_guard: granted.accepts_lost_guard || permit.accepts_lost_guard,
+                    cutoff: cutoff.or(permit.cutoff),
                 };
                 self.write_entry(write, question, lock, permit)?;
             }

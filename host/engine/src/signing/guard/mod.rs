@@ -6,10 +6,12 @@
 //!
 //! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
 //! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator. `count` makes a
-//! restored copy detectable, and `terms` stores what the operator has accepted. `unused` finds free indexes for a successor.
+//! restored copy detectable, and `cutoff` makes it safe. `terms` stores what the operator has accepted. `unused` finds
+//! free indexes for a successor.
 
 pub(crate) mod blocked;
 mod count;
+mod cutoff;
 mod floor;
 mod group;
 mod handover;
@@ -32,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use blocked::Blocked;
+use cutoff::{CUTOFF_KEY, Cutoff};
 pub use floor::Floor;
 use group::{Group, Write};
 
@@ -74,9 +77,9 @@ pub enum GuardError {
         "the signing guard is missing though this node is a member: what it signed is unknown; rejoin with an empty data directory"
     )]
     Missing,
-    /// The guard lacks writes that the node has made. The node reports this as `log-reverted`.
-    #[error("the signing guard is an old copy: what this node signed since is unknown; rejoin under a new node id")]
-    Reverted,
+    /// The node runs on an old copy of its data. It signs again once it has recovered.
+    #[error("this node is recovering from an old copy of its data, and signs nothing yet")]
+    Recovering,
     /// The plugin or native logic returned a response that conflicts with one that was already signed.
     #[error("digest {signed} was signed for this task and key before; {asked} is refused")]
     Equivocation { signed: B256, asked: B256 },
@@ -198,6 +201,7 @@ pub struct Guard {
     group: Arc<Group>,
     unlocks: watch::Sender<()>,
     writes: watch::Sender<u64>,
+    cutoff: Arc<Cutoff>,
     /// The node from which the owner has inherited this guard, if that node [sealed](Self::seal) it.
     pub predecessor: Option<Owner>,
     /// The chain's head when the file was created, if that was in a successor cluster. The guard does not know what its operator signed
@@ -229,6 +233,7 @@ impl Guard {
         let mut predecessor: Option<Owner> = None;
         let mut created_at_block: Option<u64> = None;
         let mut writes = 0;
+        let mut cutoff: u64 = 0;
         database.write(|write| {
             writes = count::read(write)?;
             write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
@@ -252,6 +257,9 @@ impl Guard {
                 }
                 None => return Err(GuardError::Missing),
             }
+            if let Some(record) = owners.get(CUTOFF_KEY).map_err(storage)? {
+                cutoff = frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?;
+            }
             if let Some(record) = owners.get("created at").map_err(storage)? {
                 created_at_block = Some(frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?);
             }
@@ -263,6 +271,7 @@ impl Guard {
             group: Arc::default(),
             unlocks: watch::Sender::new(()),
             writes: watch::Sender::new(writes),
+            cutoff: Arc::new(Cutoff::at(cutoff)),
             predecessor,
             created_at_block,
             blocked: Arc::default(),

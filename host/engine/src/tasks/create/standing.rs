@@ -39,7 +39,8 @@ pub(crate) fn own_failure(ctx: &AvsContext, task: &Task) -> Option<Refusal> {
 pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, RequestError> {
     let known = ctx.ledger.read(|state| {
         let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-        let is_guard_lost = has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, task.first_created_at);
+        let is_guard_lost = has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, task.first_created_at)
+            || ctx.guard.may_have_forgotten(&task.trigger, &task.spec);
         Some((task.clone(), state.bundle, is_guard_lost))
     });
     let (task, active, is_guard_lost) = known.ok_or_else(|| RequestError::not_now("this node has no such task"))?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use eigenshift_consensus::{Recovery, RecoveryStage};
 use eigenshift_env::Env;
 use eigenshift_env::sim::World;
 use eigenshift_ledger::durable::Declined;
@@ -154,6 +155,28 @@ fn a_guard_keeps_the_block_of_its_creation_and_an_inherited_one_gets_none() {
         Guard::pass_on(&env, Path::new(PATH), owner(1), owner(2)).unwrap();
         assert_eq!(created(2, Some(9)), first);
     }
+}
+
+#[test]
+fn a_recovery_outlasts_a_restart_and_voids_earlier_unlocks() {
+    let (env, guard) = new_guard();
+    let question = request(1, 3);
+    let waived_cutoff = |guard: &Guard| {
+        guard.unlock(&[question], Permit { accepts_lost_guard: true, ..Permit::default() }).unwrap();
+        guard.stored(&question).unwrap().permit.cutoff
+    };
+    assert_eq!(waived_cutoff(&guard), None);
+    let recovery = Recovery { stage: RecoveryStage::Done, began_ms: 50_000, guard_writes: 900 };
+    guard.watch_recovery(watch::Sender::new(Some(recovery)).subscribe());
+    assert!(guard.is_recovering());
+    // The node's clock is behind the chain's.
+    guard.record_recovery(recovery, 70).unwrap();
+    assert!(!guard.is_recovering());
+    drop(guard);
+    let guard = open(&env, 1);
+    assert_eq!((guard.cutoff(), *guard.writes().borrow()), (70, 900));
+    assert_eq!(guard.stored(&question).unwrap().permit.cutoff, None);
+    assert_eq!(waived_cutoff(&guard), Some(70));
 }
 
 #[test]

@@ -1,0 +1,100 @@
+//! The engine's part in the [recovery](eigenshift_consensus::Group::recovery) from an old copy of the data directory.
+
+use std::sync::Arc;
+
+use eigenshift_consensus::{Recovery, RecoveryStage};
+
+use super::AvsHandle;
+use crate::context::AvsContext;
+use crate::signing::guard::GuardError;
+
+/// How long the status warns of a recovery. The alert lasts as long.
+const WARNING_SECONDS: u64 = 24 * 3600;
+
+/// Stores the group's recovery in the signing guard, unless there is none or it is stored already. The node signs nothing until then.
+#[eigenshift_env::boxed]
+pub(super) async fn record(ctx: &AvsContext) -> Result<(), GuardError> {
+    let recovery = *ctx.group.recovery().borrow();
+    let Some(recovery) = recovery.filter(|recovery| !ctx.guard.has_recorded(*recovery)) else { return Ok(()) };
+    // First, because a guard that has recorded the recovery counts as current after a crash.
+    ctx.authority.pins.begin_recovery().await.map_err(|error| GuardError::Storage(error.to_string()))?;
+    let guard = ctx.guard.clone();
+    let head_time = ctx.chain.heads().borrow().timestamp;
+    ctx.io_pool.run(move || guard.record_recovery(recovery, head_time)).await.map_err(|_| GuardError::Closed)??;
+    let avs = ctx.service.avs.as_str();
+    let cutoff = ctx.guard.cutoff();
+    tracing::info!(target: "eigenshift::audit", event = "reverted", avs, cutoff);
+    Ok(())
+}
+
+/// Runs until the AVS stops.
+pub(super) async fn run(ctx: Arc<AvsContext>) {
+    let mut recoveries = ctx.group.recovery();
+    let mut stage = None;
+    loop {
+        let recovery = *recoveries.borrow_and_update();
+        // A guard that cannot be written stops the node.
+        if let Err(error) = record(&ctx).await {
+            tracing::error!("cannot record the recovery: {error}");
+            return;
+        }
+        let before = std::mem::replace(&mut stage, recovery.map(|recovery| recovery.stage));
+        if let Some(why) = problem(&ctx).filter(|_| stage != before) {
+            tracing::warn!("this node is not ready: {why}");
+        }
+        if stage == Some(RecoveryStage::Done) {
+            if let Ok(claims) = ctx.claims() {
+                // The next task repeats this if it fails.
+                ctx.authority.follow(&claims).await.ok();
+            }
+            ctx.authority.pins.end_recovery();
+        }
+        if recoveries.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns once the node has watched for a running copy of itself, whose URLs it must not take over.
+pub(super) async fn until_no_copy_is_seen(ctx: &AvsContext) {
+    let is_waiting = |recovery: Recovery| recovery.stage == RecoveryStage::Waiting;
+    let mut recoveries = ctx.group.recovery();
+    drop(recoveries.wait_for(|recovery| !recovery.is_some_and(is_waiting)).await);
+}
+
+/// Why the node does not work yet.
+pub(super) fn problem(ctx: &AvsContext) -> Option<String> {
+    let avs = &ctx.service.avs;
+    let recovery = *ctx.group.recovery().borrow();
+    let state = match recovery?.stage {
+        RecoveryStage::Done => return None,
+        RecoveryStage::Waiting | RecoveryStage::CatchingUp => {
+            "it is recovering, and does not vote or sign yet".to_owned()
+        }
+        RecoveryStage::NoMajority => format!(
+            "it waits for a majority of intact voters: start the others. If they were restored or lost too, see `eigenshift cluster \
+             recover --help`. If the cluster works without this node, rejoin with `eigenshift avs pause {avs}`, `eigenshift avs remove \
+             {avs} --force` and `eigenshift avs add {avs}`"
+        ),
+    };
+    Some(format!("its data directory is an old copy, and {state}"))
+}
+
+pub(super) fn warning(ctx: &AvsContext) -> Option<String> {
+    let cutoff = ctx.guard.cutoff();
+    let is_recent = cutoff > 0 && ctx.env.clock.unix_ms() / 1000 < cutoff.saturating_add(WARNING_SECONDS);
+    is_recent.then(|| {
+        format!(
+            "this node was started on an old copy of its data, so it signs no questions from before Unix time {cutoff}: make sure that \
+             no second copy runs, and compare `eigenshift cluster settings` with the other operators"
+        )
+    })
+}
+
+impl AvsHandle {
+    /// When this node last began to recover from an old copy of its data, in Unix seconds. Zero if it never has.
+    #[must_use]
+    pub fn reverted_at(&self) -> u64 {
+        self.ctx.guard.cutoff()
+    }
+}
