@@ -26,7 +26,7 @@ const APPROVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// If it expires, the response is sent to the aggregator's public HTTP API instead.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of an operator's response. The cluster settings allow payloads of up to 64 KiB.
 const MAX_RESPONSE_BYTES: usize = 80 * 1024;
 
