@@ -25,7 +25,7 @@ use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
 use crate::notes::{Folder, Host};
 use crate::observer::ObserverMode;
 use crate::releases::Plugin;
-use crate::tally;
+use crate::tally_plugin;
 
 /// The correct price for a task.
 pub fn price(task: TaskIndex) -> u64 {
@@ -236,7 +236,7 @@ pub struct Versions {
     /// If set, the bundles stand for the releases of `notes`.
     pub notes: Option<Arc<Host>>,
     /// If set, every bundle stands for this logic.
-    pub tally: Option<tally::Plugin>,
+    pub tally: Option<tally_plugin::Plugin>,
 }
 
 /// While this file exists, the operator lacks a secret that all versions but the first one need.
@@ -300,7 +300,7 @@ impl BundleStore for Versions {
             return Ok(folder);
         }
         if let Some(plugin) = &self.tally {
-            return Ok(Arc::new(tally::Plugin { digest, ..plugin.clone() }));
+            return Ok(Arc::new(tally_plugin::Plugin { digest, ..plugin.clone() }));
         }
         if let Some(plugin) = &self.plugin {
             return Ok(Arc::new(plugin.load(digest)));

@@ -16,7 +16,7 @@
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
 //! - `providers`: JSON-RPC endpoints that give wrong replies. `reads`: the real client's reads from them, and their judge.
-//! - `tally`: questions that a plugin or an endpoint hides, and an answer that a late reorg drops.
+//! - `tally`: questions that a plugin or an endpoint hides, and an answer that a late reorg drops. `tally_plugin`: their logic.
 //! - `captured`: a leader overwrites the other nodes' ledgers.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
@@ -79,6 +79,7 @@ mod statements;
 mod storm;
 mod tables;
 mod tally;
+mod tally_plugin;
 mod traffic;
 mod truth;
 mod unsteady;

@@ -1,7 +1,5 @@
 //! No question of an `AvsBase` contract is lost in silence. The judge reads the contract and what operators see, but no ledger.
 
-mod plugin;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +22,7 @@ use crate::notes::{advanceCall, resetStateCall};
 use crate::questions::Style;
 use crate::report::{fail, note, required, untested};
 use crate::storm::publish;
-pub use plugin::Plugin;
-use plugin::{HIDDEN, is_ignored};
+use crate::tally_plugin::{HIDDEN, Plugin, is_ignored};
 
 pub const OPERATORS: u64 = 3;
 
