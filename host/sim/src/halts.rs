@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use eigenshift_consensus::{Recovery, byzantine};
 use eigenshift_env::sim::Slowness;
+use eigenshift_ledger::{Phase, TriggerId};
 use eigenshift_node::RecoverRequest;
+use eigenshift_types::Outcome;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Operator, Order, until};
 use crate::report::{fail, untested};
 use crate::rounds::task;
 use crate::scenarios::{until_elected, wait_for};
-use crate::storm::{finish_one, recover};
+use crate::storm::recover;
 
 /// Scenarios with this prefix have four voters.
 pub const SCENARIO_PREFIX: &str = "halt-";
@@ -62,7 +64,15 @@ pub async fn restored_disk(cluster: Arc<Cluster>) {
     }
     until("a restored node recovers", DETECTION_TIME * 4, || is_pending().then(|| "it still waits".to_owned())).await;
     recover(&cluster).await;
-    finish_one(&cluster).await;
+    // `storm::finish_one` would send a request that this cluster's AVS cannot decode.
+    request(leader, 2).await;
+    let trigger = TriggerId::Request { key: "task 2".to_owned() };
+    until("a healthy cluster answers tasks", DETECTION_TIME * 4, || {
+        let phase = avs.read(|state| Some(state.tasks.values().find(|task| task.trigger == trigger)?.phase.clone()));
+        let is_answered = matches!(phase, Some(Phase::Closed(Outcome::Done | Outcome::Finalized { .. })));
+        (!is_answered).then(|| format!("the restored node sees the new task as {phase:?}"))
+    })
+    .await;
 }
 
 /// Two of four voters acknowledge heartbeats, but store nothing.

@@ -85,7 +85,7 @@ fn honest_operators_recover_from_a_captured_cluster() {
 }
 
 #[test]
-fn a_restored_node_does_not_run_under_its_old_id() {
+fn a_restored_node_recovers_under_its_own_id() {
     passes_with_ecdsa(&["--scenario", "halt-after-a-restore"]);
 }
 

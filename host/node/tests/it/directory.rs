@@ -2,6 +2,7 @@
 //! nothing. On an old copy of its directory, a node recovers.
 
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use eigenshift_consensus::Recovery;
@@ -261,10 +262,12 @@ async fn back_up_and_sign(cluster: &mut Cluster, number: usize) -> Backup {
     backup
 }
 
+/// Only the owner gets access, as in the original. The node refuses a plugin cache that other users can access.
 fn restore(backup: &[(PathBuf, Vec<u8>)]) {
     for (path, bytes) in backup {
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
         std::fs::write(path, bytes).unwrap();
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).unwrap();
     }
 }
 
