@@ -27,7 +27,7 @@ use super::{Heartbeater, until_stopped};
 use crate::applier::Raft;
 use crate::raft::Member;
 use crate::record::{LogIdRecord, VoteRecord};
-use crate::transport::rpc::{Call, CallReply, VoteCall};
+use crate::transport::rpc::{Call, CallReply, VoteCall, code};
 use crate::transport::{CallError, Lane};
 
 /// The kernel closes the sockets of a killed process one by one, so the first dials may still succeed or break.
@@ -57,6 +57,11 @@ pub(crate) struct Failover {
     suspicion: watch::Sender<Option<Suspicion>>,
     /// When this node last granted a pre-vote despite the lease (monotonic).
     supported_at: Mutex<Option<Duration>>,
+}
+
+/// Whether the result of a probe shows that the member runs the group. One that [recovers](super::recovery) withholds its vote.
+fn is_sign_of_life(reply: &Result<CallReply, CallError>) -> bool {
+    reply.is_ok() || matches!(reply, Err(CallError::Refused(refusal)) if refusal.code == code::BEHIND)
 }
 
 impl Failover {
@@ -187,7 +192,7 @@ impl Failover {
         let node = NodeId(heard.leader.node);
         let Some(member) = self.client.book.get(node).map(Member::from) else { return };
         let probe = async {
-            if self.client.call(node, &member, Lane::Control, Call::LastVote, MAX_GAP).await.is_ok() {
+            if is_sign_of_life(&self.client.call(node, &member, Lane::Control, Call::LastVote, MAX_GAP).await) {
                 self.heartbeater.proved_alive(heard);
                 self.suspicion.send_if_modified(|last| last.take_if(|known| known.leader == heard.leader).is_some());
             }
@@ -238,7 +243,8 @@ impl Failover {
             if !self.has_abandoned_leader() {
                 return;
             }
-            if candidate == own && self.wins_pre_vote(&voters, leader, turn).await {
+            // A recovery may begin during the pre-vote, and openraft's switch for elections does not hold back a trigger.
+            if candidate == own && self.wins_pre_vote(&voters, leader, turn).await && self.client.fence.may_vote() {
                 // An error means that the group has stopped, which is reported separately.
                 let _ = self.raft.trigger().elect(false).await;
                 return;
@@ -331,6 +337,13 @@ mod tests {
     use super::*;
     use crate::group::Timing;
     use crate::group::tests::{LATENCY, TIMING, Told, another_leads, three, three_with};
+    use crate::transport::rpc::Refusal;
+
+    #[test]
+    fn the_refusal_of_a_recovering_member_is_not_silence() {
+        let is_alive = |code| is_sign_of_life(&Err(CallError::Refused(Refusal::new(code, "no vote"))));
+        assert_eq!([code::BEHIND, code::REMOVED].map(is_alive), [true, false]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_member_that_claims_silence_and_a_paused_voter_do_not_depose_the_leader() {

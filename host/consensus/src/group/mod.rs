@@ -186,7 +186,8 @@ async fn regain_leadership(raft: Raft, client: Arc<GroupClient>) {
         client.outbid.notified().await;
         let wait = raft.wait(Some(client.timing.election_min));
         let has_adopted = wait.metrics(|metrics| metrics.vote.leader_id.node_id == 0, "the term is adopted");
-        if Box::pin(has_adopted).await.is_ok() && raft.trigger().elect(false).await.is_err() {
+        let may_campaign = Box::pin(has_adopted).await.is_ok() && !client.fence.is_recovering();
+        if may_campaign && raft.trigger().elect(false).await.is_err() {
             return;
         }
     }
