@@ -65,6 +65,25 @@ const SNAPSHOT_BYTES_PER_SECOND: usize = 4 << 20;
 /// Bounds how often the leader repeats a broken call without a backoff.
 const RETRIES: Charge = Charge::per_second("retries", 10);
 
+/// A member's claim of a higher term.
+#[derive(Clone, Copy)]
+pub(crate) struct Claim {
+    /// When this node last adopted the member's term, or else when the claim began (monotonic).
+    since: Duration,
+    was_adopted: bool,
+}
+
+/// Whether to adopt a member's higher term. The voters can replace a leader before its lease ends. A claim from that time must not delay
+/// the leader once it has lost its majority.
+fn is_adoption_due(earlier: Option<Claim>, is_followed: bool, now: Duration) -> bool {
+    let has_lasted = |claim: Claim, interval: Duration| now.saturating_sub(claim.since) >= interval;
+    if is_followed {
+        earlier.is_some_and(|claim| has_lasted(claim, TERM_ADOPTION_INTERVAL))
+    } else {
+        earlier.is_none_or(|claim| !claim.was_adopted || has_lasted(claim, ISOLATED_TERM_ADOPTION_INTERVAL))
+    }
+}
+
 /// Calls other members on behalf of one group.
 pub(crate) struct GroupClient {
     pub(crate) transport: Transport,
@@ -81,8 +100,8 @@ pub(crate) struct GroupClient {
     pub(crate) recheck_members: Arc<Notify>,
     /// Notified when a member refuses this node's snapshot or membership entry, because the voters do not confirm it.
     pub(crate) unconfirmed: Notify,
-    /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
-    pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
+    /// The members that have recently claimed a higher term.
+    pub(crate) claims: Mutex<BTreeMap<NodeId, Claim>>,
     /// Notified when this node adopts a member's term although a majority follows it.
     pub(crate) outbid: Notify,
     pub(crate) refusals: Mutex<Refusals>,
@@ -139,16 +158,10 @@ impl GroupClient {
                 .map_or(metrics.state.is_leader(), |acked| acked.elapsed() < self.timing.election_max)
         });
         let mut claims = self.claims.lock();
-        claims.retain(|_, since| now.saturating_sub(*since) < 2 * TERM_ADOPTION_INTERVAL);
-        let should_adopt = match claims.get(&from) {
-            None => !is_followed,
-            Some(since) => {
-                now.saturating_sub(*since)
-                    >= if is_followed { TERM_ADOPTION_INTERVAL } else { ISOLATED_TERM_ADOPTION_INTERVAL }
-            }
-        };
+        claims.retain(|_, claim| now.saturating_sub(claim.since) < 2 * TERM_ADOPTION_INTERVAL);
+        let should_adopt = is_adoption_due(claims.get(&from).copied(), is_followed, now);
         if should_adopt || !claims.contains_key(&from) {
-            claims.insert(from, now);
+            claims.insert(from, Claim { since: now, was_adopted: should_adopt });
         }
         if should_adopt && is_followed {
             self.outbid.notify_one();
@@ -559,5 +572,21 @@ fn vote_call(rpc: &VoteRequest<Types>) -> VoteCall {
         vote: rpc.vote.into(),
         last: rpc.last_log_id.map(Into::into),
         transfer: rpc.leadership_transfer_from.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_adoption_delays_the_next_one_of_a_leader_without_a_majority() {
+        let soon = Duration::from_secs(2);
+        let refused = Some(Claim { since: Duration::ZERO, was_adopted: false });
+        assert!(!is_adoption_due(refused, true, soon));
+        assert!(is_adoption_due(refused, false, soon));
+        let adopted = Some(Claim { since: Duration::ZERO, was_adopted: true });
+        assert!(!is_adoption_due(adopted, false, soon));
+        assert!(is_adoption_due(adopted, false, ISOLATED_TERM_ADOPTION_INTERVAL));
     }
 }
