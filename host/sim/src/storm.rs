@@ -25,6 +25,7 @@ use crate::fees::faults;
 use crate::logic::{price, version};
 use crate::publishers;
 use crate::report::fail;
+use crate::rounds;
 use crate::settings;
 
 /// How long everything may take to recover once the faults have stopped. A task expires after 30 seconds.
@@ -241,8 +242,12 @@ pub async fn publish(cluster: &Cluster, at: &Operator, number: u8) {
 
 /// Requests a task at an operator's node, as the AVS team would.
 pub async fn request(cluster: Arc<Cluster>, at: u64, key: String, acknowledged: Acknowledged) {
-    let Some(handle) = cluster.operator(at).handle() else { return };
     let request = Bytes::copy_from_slice(key.as_bytes());
+    request_with(&cluster, at, key, request, &acknowledged).await;
+}
+
+async fn request_with(cluster: &Cluster, at: u64, key: String, request: Bytes, acknowledged: &Acknowledged) {
+    let Some(handle) = cluster.operator(at).handle() else { return };
     match handle.request_task(key.clone(), request).await {
         Ok(triggered) => drop(acknowledged.lock().insert(key, triggered)),
         Err(error) => tracing::info!("request {key} failed: {error}"),
@@ -328,10 +333,16 @@ pub async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str, rule: &str, tim
         cluster.handles().filter_map(newest).max()
     };
     let before = newest_answered();
+    // A steady cluster's AVS puts the request into its transaction, so it cannot answer arbitrary bytes.
+    let bytes = if cluster.is_steady() {
+        rounds::task(before.map_or(0, |index| index + 1))
+    } else {
+        Bytes::copy_from_slice(key.as_bytes())
+    };
     let asking = async {
         let acknowledged = Acknowledged::default();
         for operator in cluster.operators.iter().cycle() {
-            request(Arc::clone(cluster), operator.number, key.to_owned(), Arc::clone(&acknowledged)).await;
+            request_with(cluster, operator.number, key.to_owned(), bytes.clone(), &acknowledged).await;
             if acknowledged.lock().contains_key(key) {
                 return;
             }

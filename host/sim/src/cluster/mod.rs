@@ -430,6 +430,11 @@ impl Cluster {
         cluster
     }
 
+    /// Whether the kind is [`Kind::Steady`].
+    pub const fn is_steady(&self) -> bool {
+        matches!(self.kind, Kind::Steady(_))
+    }
+
     /// All endpoints of the AVS's chain, including those of the second AVS.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let of_neighbour = self.neighbour.iter().flat_map(|neighbour| &neighbour.endpoints);
