@@ -52,9 +52,10 @@ pub const FIRST_RELEASE: &str = "0.1.0";
 
 /// How often a node resends its approval while a proposal is open.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
-/// Timeout for a member's reply. Also the minimum time between two rounds of exchanging approvals, so that one member cannot keep the
-/// others busy.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a member's reply. A member whose replies to pings come in time must be able to approve.
+const REPLY_TIMEOUT: Duration = messages::PING_TIMEOUT;
+/// Minimum time between two rounds of exchanging approvals, so that one member cannot keep the others busy.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of log and audit trail lines that one member can cause between two settings changes.
 const MAX_LOG_LINES: u32 = 32;
 
@@ -193,7 +194,7 @@ impl Ballot {
         }
     }
 
-    /// Exchanges approvals with all members, which takes up to a second. Returns the ids of this node and of the members that replied.
+    /// Exchanges approvals with all members, which takes up to two seconds. Returns the ids of this node and of the members that replied.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
         let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
         self.exchange(members).await
@@ -367,7 +368,7 @@ impl Ballot {
             };
             tokio::select! {
                 replaced = replaced => if replaced.is_none() { return },
-                _ = futures::future::join(self.updated.notified(), env.clock.sleep(REPLY_TIMEOUT)) => {}
+                _ = futures::future::join(self.updated.notified(), env.clock.sleep(MIN_ROUND_INTERVAL)) => {}
                 () = env.clock.sleep(next_check.unwrap_or_default()), if next_check.is_some() => {}
             }
         }
