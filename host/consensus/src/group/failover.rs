@@ -175,6 +175,8 @@ impl Failover {
                 env.clock.sleep(remaining).await;
                 continue;
             }
+            // If this node has overslept, the leader may have stalled with it, and needs time to catch up.
+            let probe_time = if self.now() > heard.at + timeout { timeout } else { probe_time };
             env.spawn(until_stopped(self.client.stop.clone(), Arc::clone(self).probe(heard)));
             let latest = self.now() + probe_time + MAX_TIMER_DELAY;
             env.clock.sleep(probe_time).await;
@@ -360,6 +362,21 @@ mod tests {
         world.pause(2, false);
         sleep(MAX_GAP).await;
         assert!(failover.has_abandoned_leader());
+        assert_eq!(*leader.leadership().borrow(), before);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_wakes_last_from_a_stall_of_all_nodes_stays() {
+        let world = World::steady(LATENCY);
+        let [(leader, _), _second, _third] = three_with(&world, &Told::default(), Timing::default()).await;
+        let before = *leader.leadership().borrow();
+        sleep(MIN_TIMEOUT).await;
+        world.pause(1, true);
+        sleep(LATENCY * 2).await;
+        tokio::time::advance(MIN_TIMEOUT * 5 / 4).await;
+        sleep(MIN_TIMEOUT * 3 / 4).await;
+        world.pause(1, false);
+        sleep(MAX_GAP).await;
         assert_eq!(*leader.leadership().borrow(), before);
     }
 
