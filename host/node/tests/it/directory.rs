@@ -13,8 +13,8 @@ use eigenshift_engine::guard::{Guard, GuardError, Owner};
 use eigenshift_env::Disk;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
-use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::{Command, Settings};
 use eigenshift_node::{Node, NodeError, identity};
 use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, until, within, within_long};
 use eigenshift_types::{Address, Outcome};
@@ -334,6 +334,19 @@ async fn a_node_on_an_old_disk_signs_new_questions_without_a_command_but_not_an_
     until_recovered(&cluster, 2).await;
     assert_eq!(cluster.handle(2).identity().node, id);
 
+    // The aggregator may still hold the signature from before the restore. A new assignment discards it.
+    let reassign = async {
+        loop {
+            let leader = cluster.handle(cluster.leader().await);
+            let assignment_epoch = leader.read(|state| state.tasks[&old].assignment_epoch) + 1;
+            let command =
+                Command::Assign { task: old, aggregator: leader.identity().node, assignment_epoch, idle: true };
+            if leader.propose(&command).await.is_ok() {
+                break;
+            }
+        }
+    };
+    within("a new assignment", reassign).await;
     cluster.release_answers();
     let new = cluster.request("new", *b"y").await;
     let (task, outcome) = cluster.ended(new).await;
