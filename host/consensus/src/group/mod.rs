@@ -517,6 +517,10 @@ impl Group {
     /// Asks the other voters to elect this node now. They decline if they can reach the leader.
     #[eigenshift_env::boxed]
     pub async fn trigger_election(&self) -> Result<(), Error> {
+        // A sole voter would win its pre-vote without a call.
+        if self.0.client.fence.is_recovering() {
+            return Ok(());
+        }
         self.0.raft.trigger().elect(true).await.map_err(|fatal| Error::Stopped(fatal.to_string()))
     }
 

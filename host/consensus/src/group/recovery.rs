@@ -139,7 +139,8 @@ struct Seen {
     signed_ms: u64,
 }
 
-/// The lowest vote that a majority of each set of voters has not exceeded. A minority that claims a high term cannot raise it.
+/// The lowest vote that a majority of each set of voters has not exceeded. A voter that claims a high term raises it only if no such majority
+/// has replied without it.
 fn vote_bound(configs: &[BTreeSet<u64>], votes: &BTreeMap<u64, LeaderId>) -> Option<LeaderId> {
     let mut bound: Option<LeaderId> = None;
     for voters in configs {
@@ -181,7 +182,8 @@ impl ReversionCheck {
         self.survey(&mut seen).await;
         loop {
             self.begin_recovery(false, seen.guard.unwrap_or_default()).await;
-            let since_ms = client.env.clock.unix_ms().max(seen.signed_ms);
+            let began = client.env.clock.monotonic();
+            let began_ms = client.env.clock.unix_ms();
             let before = seen;
             let advancing = async {
                 while seen == before {
@@ -205,7 +207,10 @@ impl ReversionCheck {
                 return Some(applied.max(seen.log.unwrap_or_default()));
             }
             // Otherwise the watermark is an old one that a witness has withheld, or that of a copy of release 0.5. Begin again.
-            if seen.signed_ms > since_ms {
+            // One from the future shows only that this node's clock has reverted too.
+            let elapsed = client.env.clock.monotonic().saturating_sub(began) + WATERMARK_DELAY;
+            let is_later = seen.signed_ms > began_ms.max(before.signed_ms);
+            if is_later && Duration::from_millis(seen.signed_ms - began_ms) <= elapsed {
                 return None;
             }
         }

@@ -45,7 +45,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const GUARD_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Under load, a write to the log for each write of the guard would double the work of the log's writer.
 const GUARD_SAVE_INTERVAL: Duration = Duration::from_millis(100);
-/// A silent witness delays the start of an AVS by this long for the log, and again for the guard.
+/// A silent witness delays the first verdict on the log by this long, and each later watermark of the guard.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -176,6 +176,11 @@ impl ReversionCheck {
         }
     }
 
+    /// Timeout for a reply that the node must not miss on a slow link, where a new connection takes three round trips.
+    fn slow_reply_timeout(&self) -> Duration {
+        self.client.timing.election_max.max(REPLY_TIMEOUT)
+    }
+
     fn publish_first_verdict(&self) {
         self.reverted.send_modify(|verdict| *verdict = verdict.or(Some(false)));
     }
@@ -186,7 +191,7 @@ impl ReversionCheck {
         let mut series = Series { query: Query::Watermark, found, earlier: None };
         // On slow links, a proof may come too late for the first verdict. Votes wait for it.
         if !fence.is_recovering() {
-            self.check(&mut series, None, self.client.timing.election_max.max(REPLY_TIMEOUT)).await;
+            self.check(&mut series, None, self.slow_reply_timeout()).await;
         }
         fence.is_checked.store(true, Ordering::Release);
         self.publish_first_verdict();
@@ -209,10 +214,12 @@ impl ReversionCheck {
     async fn leave_log_watermarks(&self, series: &mut Series, applied: &watch::Receiver<Option<u64>>) {
         let clock = &self.client.env.clock;
         let mut index = series.earlier;
+        let mut next = clock.monotonic() + EXCHANGE_INTERVAL;
         while !self.client.fence.is_recovering() {
             let due = clock.monotonic() + IDLE_INTERVAL;
             while index == series.earlier && clock.monotonic() < due {
-                clock.sleep(EXCHANGE_INTERVAL).await;
+                clock.sleep(next.saturating_sub(clock.monotonic())).await;
+                next = clock.monotonic() + EXCHANGE_INTERVAL;
                 let applied = *applied.borrow();
                 // Until the commit index is durable too, a leader could make this node drop the entry after a crash.
                 let needs_flush = self.needs_flush.swap(false, Ordering::Relaxed) || applied > index;
@@ -220,7 +227,7 @@ impl ReversionCheck {
                     index = index.max(applied);
                 }
             }
-            self.check(series, index, REPLY_TIMEOUT).await;
+            self.check(series, index, self.slow_reply_timeout().min(EXCHANGE_INTERVAL)).await;
         }
     }
 
@@ -231,14 +238,10 @@ impl ReversionCheck {
         let found = *writes.borrow_and_update();
         let stored = self.store.guard_writes();
         // A watermark beyond the log's own record shows that the log is an old copy too.
-        let mut first = Box::pin(async move {
-            let mut series = Series { query: Query::GuardWatermark, found: Some(found.max(stored)), earlier: None };
-            if !client.fence.is_recovering() {
-                self.check(&mut series, Some(found), client.timing.election_max.max(REPLY_TIMEOUT)).await;
-            }
-            series
-        });
-        let in_time = client.env.timeout(REPLY_TIMEOUT, &mut first).await;
+        let mut series = Series { query: Query::GuardWatermark, found: Some(found.max(stored)), earlier: None };
+        if !client.fence.is_recovering() {
+            self.check(&mut series, Some(found), self.slow_reply_timeout()).await;
+        }
         if found < stored {
             tracing::warn!(group = %client.group, "the signing guard lacks writes that this node has made");
             self.begin_recovery(true, stored).await;
@@ -247,10 +250,6 @@ impl ReversionCheck {
         checked.send(()).ok();
         let saving = self.save_guard_writes(writes.clone());
         let exchanging = async move {
-            let mut series = match in_time {
-                Some(series) => series,
-                None => first.await,
-            };
             let mut recoveries = client.fence.recovery.subscribe();
             loop {
                 clock.sleep(GUARD_EXCHANGE_INTERVAL).await;
@@ -371,8 +370,8 @@ mod tests {
     use eigenshift_env::sim::World;
 
     use super::*;
-    use crate::group::RecoveryStage;
-    use crate::group::tests::{LATENCY, Told, three};
+    use crate::group::tests::{LATENCY, Told, three, three_with};
+    use crate::group::{RecoveryStage, Timing};
 
     /// Sends a member's guard watermark of another run, with the signature for `signed_as`. Returns the count that the witness had.
     async fn leave_watermark(group: &Group, witness: &Peer, signed_as: Query, count: u64, unix_ms: u64) -> Option<u64> {
@@ -416,13 +415,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_guard_is_not_used_before_a_late_witness_has_replied() {
+        let world = World::steady(LATENCY);
+        let [(_leader, witness), (group, _), _third] = three_with(&world, &Told::default(), Timing::default()).await;
+        leave_watermark(&group, &witness, Query::GuardWatermark, 6, 0).await;
+        world.pause(1, true);
+        let resume = async {
+            tokio::time::sleep(REPLY_TIMEOUT * 2).await;
+            world.pause(1, false);
+        };
+        let writes = watch::Sender::new(5);
+        let check = async { group.check_guard(writes.subscribe()).await && group.0.client.fence.is_recovering() };
+        assert!(tokio::join!(check, resume).0);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_a_watermark_from_after_the_start_of_a_recovery_stops_a_node() {
-        for is_copy in [false, true] {
+        // The last is from the future, as it seems to a machine whose clock has reverted too.
+        for (offset_ms, is_copy) in [(-60_000, false), (0, true), (3_600_000, false)] {
             let world = World::steady(LATENCY);
             let [(_leader, witness), (group, _), _third] = three(&world, &Told::default()).await;
             revert(&group, &witness).await;
             tokio::time::sleep(EXCHANGE_INTERVAL).await;
-            let signed_ms = if is_copy { group.0.env.clock.unix_ms() } else { 1 };
+            let signed_ms = group.0.env.clock.unix_ms().saturating_add_signed(offset_ms);
             leave_watermark(&group, &witness, Query::GuardWatermark, 7, signed_ms).await;
             assert_eq!(later_stage(&group).await == Some(RecoveryStage::Done), !is_copy);
             assert_eq!(*group.reverted().borrow(), Some(is_copy));

@@ -68,16 +68,16 @@ pub(super) fn problem(ctx: &AvsContext) -> Option<String> {
     let recovery = *ctx.group.recovery().borrow();
     let state = match recovery?.stage {
         RecoveryStage::Done => return None,
-        RecoveryStage::Waiting | RecoveryStage::CatchingUp => {
-            "it is recovering, and does not vote or sign yet".to_owned()
-        }
-        RecoveryStage::NoMajority => format!(
+        RecoveryStage::Waiting | RecoveryStage::CatchingUp => "it is recovering, and does not vote or sign yet",
+        RecoveryStage::NoMajority => {
             "it waits for a majority of intact voters: start the others. If they were restored or lost too, see `eigenshift cluster \
-             recover --help`. If the cluster works without this node, rejoin with `eigenshift avs pause {avs}`, `eigenshift avs remove \
-             {avs} --force` and `eigenshift avs add {avs}`"
-        ),
+             recover --help`"
+        }
     };
-    Some(format!("its data directory is an old copy, and {state}"))
+    Some(format!(
+        "its data directory is an old copy, and {state}. If this lasts for minutes while the cluster works, rejoin with `eigenshift avs \
+         pause {avs}`, `eigenshift avs remove {avs} --force` and `eigenshift avs add {avs}`"
+    ))
 }
 
 pub(super) fn warning(ctx: &AvsContext) -> Option<String> {
