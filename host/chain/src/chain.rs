@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::networks::Network;
+use crate::pace::Pace;
 use crate::{Bid, Error, Fees, GasPrice, LogQuery, Signer};
 
 /// The gas of a plugin's contract call, unless its manifest names less. It is geth's default cap.
@@ -243,6 +244,12 @@ pub trait Chain: Send + Sync + 'static {
 
     /// Returns a channel that holds the newest block. A slow receiver does not see every block.
     fn heads(&self) -> watch::Receiver<Header>;
+
+    /// Returns the block rate of the recent heads. Sends no request. `None` until it is measured, and for a chain in this process,
+    /// which cannot lag.
+    fn pace(&self) -> Option<Pace> {
+        None
+    }
 
     /// Returns the highest fee that [`Chain::prepare`] offers, in wei per gas. `None` if there is no limit.
     fn max_fee_per_gas(&self) -> Option<u128> {

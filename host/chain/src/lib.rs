@@ -14,6 +14,7 @@
 //! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`refunds`], [`rewards`]: what an operator earns, read from receipts and from EigenLayer's events.
 //! - [`networks`]: the known public chains, with their default terms and limits.
+//! - [`pace`]: a chain's measured block rate, and tolerances that follow it.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
@@ -53,6 +54,7 @@ pub mod ethereum;
 mod fees;
 mod logs;
 pub mod networks;
+pub mod pace;
 pub mod refunds;
 pub mod registry;
 pub mod revert;

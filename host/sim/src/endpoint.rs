@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use alloy_sol_types::SolCall;
 use async_trait::async_trait;
+use eigenshift_chain::pace::{Pace, PaceMeter};
 use eigenshift_chain::{
     Bid, Chain, Error, GasPrice, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest, Wallet,
 };
@@ -99,6 +100,7 @@ pub struct Endpoint {
     health: Arc<Mutex<Health>>,
     dead_since: Arc<Mutex<Option<Instant>>>,
     heads: Arc<watch::Sender<Header>>,
+    meter: Arc<Mutex<PaceMeter>>,
     /// The chain's base fee when `heads` last changed.
     base_fee: Arc<Mutex<Option<u128>>>,
     pub limits: Limits,
@@ -127,6 +129,7 @@ impl Endpoint {
             health: Arc::default(),
             dead_since: Arc::default(),
             heads,
+            meter: Arc::default(),
             sent: Arc::default(),
             limits: Limits::default(),
             missing: Arc::default(),
@@ -144,6 +147,7 @@ impl Endpoint {
                     follower.replacements.lock().note_price(price);
                 }
                 let Ok(head) = follower.head().await else { continue };
+                follower.meter.lock().record(head);
                 if follower.heads.send_if_modified(|known| std::mem::replace(known, head) != head) {
                     *follower.base_fee.lock() = follower.chain.base_fee();
                 }
@@ -445,6 +449,10 @@ impl Chain for Endpoint {
 
     fn heads(&self) -> watch::Receiver<Header> {
         self.heads.subscribe()
+    }
+
+    fn pace(&self) -> Option<Pace> {
+        self.meter.lock().pace()
     }
 
     fn silent_for(&self) -> Duration {

@@ -11,6 +11,7 @@ use eigenshift_types::{BlockRef, EventLog};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::pace::Pace;
 use crate::{
     Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts,
     RequestTotals, SignedTransaction, Signer, TransactionRequest,
@@ -225,6 +226,10 @@ impl Chain for LazyChain {
 
     fn heads(&self) -> watch::Receiver<Header> {
         self.connected().map_or_else(|_| self.heads.clone(), |chain| chain.heads())
+    }
+
+    fn pace(&self) -> Option<Pace> {
+        self.connected().ok()?.pace()
     }
 
     fn max_fee_per_gas(&self) -> Option<u128> {

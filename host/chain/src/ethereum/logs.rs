@@ -126,7 +126,8 @@ impl EthereumChain {
         }
         let connection = &self.connection;
         let head = connection.height();
-        let query = connection.scans.lock().plan(filter, head, connection.clock.monotonic())?;
+        let pace = connection.view.lock().meter.pace();
+        let query = connection.scans.lock().plan(filter, head, pace, connection.clock.monotonic())?;
         let key = (connection.stamp().version, query.clone());
         let max = connection.options.max_logs.min(MAX_COMBINED_LOGS);
         let limits = LogQuery { max_bytes: MAX_COMBINED_BYTES, ..LogQuery::new(Vec::new(), query.from, query.to) };

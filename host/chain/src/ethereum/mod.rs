@@ -64,6 +64,7 @@ use self::transport::BoundedHttp;
 pub use self::url::RpcUrl;
 use crate::chain::READER;
 use crate::fees::{Bid, GasPrice};
+use crate::pace::{Pace, Tolerance};
 use crate::{
     Chain, EndpointStatus, Error, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts, RequestTotals,
     SignedTransaction, Signer, TransactionRequest,
@@ -76,7 +77,8 @@ pub(crate) const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0
 /// Delays before retrying a call that the endpoint rejected although it knows the block.
 const CALL_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
-/// No server lags by this many blocks. If it rejects a call at an older block, a retry does not help.
+/// No server lags this far. If it rejects a call at an older block, a retry does not help.
+const MAX_SERVER_LAG: Tolerance = Tolerance::new(MAX_SERVER_LAG_BLOCKS, Duration::from_secs(60));
 const MAX_SERVER_LAG_BLOCKS: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -377,7 +379,7 @@ impl EthereumChain {
                 Ok(output) => return Ok(output),
                 Err(error) => self.unknown_block_or(simulation_error(error), at).await,
             };
-            let oldest_retried = self.connection.height().saturating_sub(MAX_SERVER_LAG_BLOCKS);
+            let oldest_retried = self.connection.height().saturating_sub(MAX_SERVER_LAG.blocks(self.pace()));
             if self.connection.headers.find(at).is_some_and(|header| header.block.number < oldest_retried) {
                 return Err(error);
             }
@@ -514,6 +516,10 @@ impl Chain for EthereumChain {
 
     fn heads(&self) -> watch::Receiver<Header> {
         self.connection.heads.subscribe()
+    }
+
+    fn pace(&self) -> Option<Pace> {
+        self.connection.view.lock().meter.pace()
     }
 
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {

@@ -10,9 +10,10 @@ use alloy_primitives::{Address, B256, Bloom, BloomInput, Keccak256};
 use eigenshift_types::{CollectTree, EventLog};
 
 use crate::LogFilter;
+use crate::pace::{Pace, Tolerance};
 
 /// Scans that begin further behind the head are not combined.
-const MAX_DEPTH_BLOCKS: u64 = 160;
+const MAX_DEPTH: Tolerance = Tolerance::new(160, Duration::from_secs(150));
 const MAX_FILTERS: usize = 64;
 /// How long an unused filter stays in the query.
 const FILTER_TTL: Duration = Duration::from_secs(60);
@@ -93,8 +94,8 @@ struct Usage {
 
 impl Scans {
     /// Notes a scan. Returns the combined query that covers it, or `None` if it needs a request of its own.
-    pub fn plan(&mut self, filter: &LogFilter, head: u64, now: Duration) -> Option<Query> {
-        let oldest = head.saturating_sub(MAX_DEPTH_BLOCKS);
+    pub fn plan(&mut self, filter: &LogFilter, head: u64, pace: Option<Pace>, now: Duration) -> Option<Query> {
+        let oldest = head.saturating_sub(MAX_DEPTH.blocks(pace));
         // A single block is read to verify an event, and a retry must reach the endpoint.
         if filter.from < oldest || filter.from >= filter.to {
             return None;
@@ -140,7 +141,7 @@ mod tests {
         let plan = |scans: &mut Scans, head: u64| {
             [(1, vec![B256::ZERO]), (2, vec![])].map(|(address, topics0)| {
                 let filter = LogFilter { address: Address::repeat_byte(address), topics0, from: head - 64, to: head };
-                scans.plan(&filter, head, Duration::from_secs(head * 12))
+                scans.plan(&filter, head, None, Duration::from_secs(head * 12))
             })
         };
         let mut scans = Scans::default();

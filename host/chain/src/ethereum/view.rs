@@ -7,6 +7,7 @@ use alloy_primitives::Bloom;
 use eigenshift_types::BlockRef;
 
 use crate::Header;
+use crate::pace::PaceMeter;
 
 const MAX_ANCESTORS: usize = 256;
 
@@ -35,6 +36,7 @@ pub(super) struct View {
     head: Head,
     /// Oldest first.
     ancestors: VecDeque<Header>,
+    pub meter: PaceMeter,
     stamp: Stamp,
     /// When the request that last returned the head began. `None` from a sign of change until the next such request.
     confirmed: Option<Stamp>,
@@ -47,7 +49,9 @@ pub(super) struct View {
 impl View {
     pub fn new(head: Head, poll_due_at: Duration) -> Self {
         let stamp = Stamp::default();
-        Self { head, ancestors: VecDeque::new(), stamp, confirmed: Some(stamp), poll_due_at, period: None }
+        let mut meter = PaceMeter::default();
+        meter.record(head.header);
+        Self { head, ancestors: VecDeque::new(), meter, stamp, confirmed: Some(stamp), poll_due_at, period: None }
     }
 
     pub const fn head(&self) -> Head {
@@ -99,6 +103,7 @@ impl View {
         if head.header != old {
             self.stamp.version += 1;
             self.stamp.heads += 1;
+            self.meter.record(head.header);
             if self.ancestors.len() >= MAX_ANCESTORS {
                 self.ancestors.pop_front();
             }

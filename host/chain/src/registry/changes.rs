@@ -1,17 +1,20 @@
 //! Finds the changes that a registry records only in its events.
 
+use std::time::Duration;
+
 use alloy_primitives::{Address, B256, keccak256};
 use alloy_sol_types::SolValue;
 use eigenshift_types::{BlockRef, EventLog, TableRegistry};
 
+use crate::pace::Tolerance;
 use crate::{Chain, Error, LogFilter};
 
 /// Blocks in one step of a search. An interrupted search keeps its finished steps.
 const STEP_BLOCKS: u64 = 2_000;
-/// Depth at which a search gives up: three weekly tables on a chain with four blocks a second.
-const MAX_DEPTH_BLOCKS: u64 = 7_500_000;
+/// Depth at which a search gives up: three weekly tables.
+const MAX_DEPTH: Tolerance = Tolerance::new(7_500_000, Duration::from_secs(21 * 86_400));
 /// The newest blocks are read again, because an endpoint may know a block before its logs.
-const RESCAN_BLOCKS: u64 = 64;
+const RESCAN: Tolerance = Tolerance::new(64, Duration::from_secs(60));
 const MAX_CHANGES: usize = 65_536;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +72,7 @@ impl Changes {
         block: u64,
         head: BlockRef,
     ) -> Result<&'a mut Self, Error> {
-        check_depth(block, head)?;
+        check_depth(chain, block, head)?;
         let last = cache.as_ref().filter(|known| known.subject == subject).map(|known| known.last);
         let is_useful = match last {
             Some(last) if last.number >= block => last == head || chain.is_canonical(last).await?,
@@ -81,7 +84,7 @@ impl Changes {
         let first = head.number.saturating_add(1);
         let changes = cache.get_or_insert_with(|| Self { subject, first, last: head, found: Vec::new() });
         if changes.last.number < head.number {
-            let from = (changes.last.number + 1).saturating_sub(RESCAN_BLOCKS).max(changes.first);
+            let from = (changes.last.number + 1).saturating_sub(RESCAN.blocks(chain.pace())).max(changes.first);
             let newer = changes.scan(chain, from, head.number).await?;
             changes.found.retain(|(number, _)| *number < from);
             changes.found.extend(newer);
@@ -106,7 +109,7 @@ impl Changes {
             if value.is_some() || self.first == 0 {
                 return Ok(value);
             }
-            check_depth(self.first, self.last)?;
+            check_depth(chain, self.first, self.last)?;
             match self.step_back(chain, self.first.saturating_sub(blocks)).await {
                 // The change may be in the part of the range that the endpoint still has.
                 Err(error) if error.is_pruned_logs() && blocks > 1 => blocks = blocks.div_ceil(2),
@@ -149,8 +152,8 @@ impl Changes {
     }
 }
 
-fn check_depth(block: u64, head: BlockRef) -> Result<(), Error> {
-    if head.number.saturating_sub(block) <= MAX_DEPTH_BLOCKS {
+fn check_depth(chain: &dyn Chain, block: u64, head: BlockRef) -> Result<(), Error> {
+    if head.number.saturating_sub(block) <= MAX_DEPTH.blocks(chain.pace()) {
         return Ok(());
     }
     Err(Error::Unusable(format!("block {block} is too old to search the registry's events; add an archive endpoint")))

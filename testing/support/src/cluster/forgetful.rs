@@ -355,6 +355,10 @@ impl Chain for Forgetful {
         self.chain.gas_price().await
     }
 
+    fn pace(&self) -> Option<eigenshift_chain::pace::Pace> {
+        self.chain.pace()
+    }
+
     fn base_fee(&self) -> Option<u128> {
         self.chain.base_fee()
     }
