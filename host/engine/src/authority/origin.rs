@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Rules, TriggerId};
@@ -34,9 +35,9 @@ const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of t
 const MAX_RECENT_TRIGGERS: usize = 256;
 /// Number of tasks that a node remembers having verified against their events.
 const MAX_VERIFIED_TASKS: usize = 1024;
-/// To find out who assigns task indexes, a node looks for a sample of the plugin's events. It searches the last `EVENT_BLOCKS` blocks, and
+/// To find out who assigns task indexes, a node looks for a sample of the plugin's events. It searches the last `EVENT_WINDOW`, and
 /// tries up to `EVENT_SAMPLES` events from the cluster and from each event filter.
-const EVENT_BLOCKS: u64 = 500;
+const EVENT_WINDOW: Tolerance = Tolerance::new(500, Duration::from_secs(400));
 const EVENT_SAMPLES: usize = 4;
 /// How long a node caches the finding that no contract assigns the task indexes.
 const INDEX_SOURCE_LIFETIME: Duration = Duration::from_secs(60);
@@ -423,7 +424,7 @@ impl Origin<'_> {
         // If the endpoint rejects the log query, this node still signs.
         let to = chain.heads().borrow().block.number;
         for filter in filters {
-            let from = to.saturating_sub(EVENT_BLOCKS - 1);
+            let from = to.saturating_sub(EVENT_WINDOW.blocks(chain.pace()) - 1);
             let filter = LogFilter { address: filter.address, topics0: filter.topics0, from, to };
             for event in chain.logs(&filter).await.unwrap_or_default().into_iter().rev().take(EVENT_SAMPLES) {
                 if let Ok(TriggerPlan::Create(new)) = plan(source, event.block, &Trigger::Event(event)).await? {

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Accepted, Command, State};
@@ -225,9 +226,11 @@ impl From<AskError> for JoinError {
     }
 }
 
-/// Maximum distance in blocks between the head that the operator signed and this node's head. Some chains produce ten blocks a second, and
-/// the message takes three hops to reach the last voter.
-const MAX_HEAD_DISTANCE: u64 = 16;
+/// Maximum distance between the head that the operator signed and this node's head. A healthy endpoint lags by up to 10 seconds, and the
+/// message takes three hops to reach the last voter.
+const MAX_HEAD_DISTANCE: Tolerance = Tolerance::new(16, Duration::from_secs(30));
+/// Delays between lookups of a signed block that is ahead of this node's head. On a fast chain, one endpoint is nearly always ahead.
+const BLOCK_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_millis(1500)];
 
 /// Timeout for probing each of a joining node's URLs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -309,14 +312,18 @@ impl Joins {
         let lookup = self.lookups.allow(&self.ctx, join.operator, signer).await.ok_or(JoinError::Busy)?;
         let chain = &self.ctx.chain;
         let head = chain.head().await.map_err(JoinError::not_now)?.block;
-        if head.number.abs_diff(recent.number) > MAX_HEAD_DISTANCE {
+        if head.number.abs_diff(recent.number) > MAX_HEAD_DISTANCE.blocks(chain.pace()) {
             return Err(JoinError::StaleBlock(recent));
         }
         self.check_signer(join.operator, signer).await?;
         self.check_registration(join, head).await?;
         lookup.found();
-        if !chain.is_canonical(recent).await.map_err(JoinError::not_now)? {
-            return Err(JoinError::StaleBlock(recent));
+        let mut delays = BLOCK_RETRY_DELAYS.into_iter();
+        while !chain.is_canonical(recent).await.map_err(JoinError::not_now)? {
+            match delays.next() {
+                Some(delay) if recent.number > head.number => self.ctx.env.clock.sleep(delay).await,
+                _ => return Err(JoinError::StaleBlock(recent)),
+            }
         }
         if join.is_outbound_only() {
             return Ok(());
@@ -378,8 +385,9 @@ impl Joins {
         let member = member.ok_or(JoinError::UnknownMember(node))?;
         let head = self.ctx.chain.head().await.map_err(JoinError::not_now)?.block;
         let mut standing = self.check_registration(&member.join, head).await;
+        let max_distance = MAX_HEAD_DISTANCE.blocks(self.ctx.chain.pace());
         // A member stays when its operator retires the key, unless it blocks all later joins with a block that does not exist yet.
-        let blocks_joins = member.join.block.number > head.number.saturating_add(MAX_HEAD_DISTANCE);
+        let blocks_joins = member.join.block.number > head.number.saturating_add(max_distance);
         let signer = member.delegate().or(blocks_joins.then_some(member.join.operator));
         if let Some(signer) = signer.filter(|_| standing != Err(JoinError::NotRegistered)) {
             standing = self.check_signer(member.join.operator, signer).await.and(standing);

@@ -1,11 +1,17 @@
 //! Which blocks count as confirmed or final.
 
+use std::time::Duration;
+
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::{Chain, Error};
 
-/// Maximum number of blocks by which a healthy endpoint may lag behind the others.
+/// How far a healthy endpoint may lag behind the others.
+pub(crate) const MAX_ENDPOINT_LAG: Tolerance = Tolerance::new(MAX_ENDPOINT_LAG_BLOCKS, MAX_ENDPOINT_LAG_TIME);
 pub(crate) const MAX_ENDPOINT_LAG_BLOCKS: u64 = 64;
+pub(crate) const MAX_ENDPOINT_LAG_TIME: Duration = Duration::from_secs(60);
 
-/// Depth at which a block counts as final on a chain that does not finalize blocks. Ethereum needs 64 to 96.
+/// Depth at which a block counts as final on a chain that does not finalize blocks. Ethereum needs 64 to 96. It does not follow
+/// the chain's pace, because leader and operators must agree on which blocks are confirmed.
 const ASSUMED_FINAL_DEPTH: u64 = 128;
 
 /// Number of the latest block that no reorg is expected to replace.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::pace::{Pace, Tolerance};
 use eigenshift_chain::{Chain, Error, LogQuery, Receipt};
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::logic::EventFilter;
@@ -14,7 +15,8 @@ use super::pruned::{self, PrunedLogs};
 use super::source_events::{self, SourceReader};
 use crate::util::cache::Cache;
 
-/// Maximum number of blocks in one query.
+/// Maximum block range of one query. It must exceed the [`Pager::overlap`].
+const MAX_SPAN: Tolerance = Tolerance::new(MAX_SPAN_BLOCKS, Duration::from_secs(400));
 const MAX_SPAN_BLOCKS: u64 = 500;
 /// Number of blocks in a query that looks for pruned logs.
 const PROBE_SPAN_BLOCKS: u64 = 32;
@@ -22,8 +24,11 @@ const PROBE_SPAN_BLOCKS: u64 = 32;
 pub(crate) const PAGE_EVENTS: usize = 1000;
 /// After a page of this size, the block range does not grow. It is half of what one read may return.
 const LARGE_PAGE_BYTES: usize = 2 << 20;
-/// Number of already scanned blocks that each scan reads again. A load-balanced endpoint may omit events, because one of its servers lacks
-/// a block that another already has. 64 blocks are 13 minutes on Ethereum.
+/// The already scanned blocks that each scan reads again. A load-balanced endpoint may omit events, because one of its servers lacks a
+/// block that another already has.
+pub(crate) const RESCAN: Tolerance = Tolerance::new(OVERLAP, RESCAN_TIME);
+const RESCAN_TIME: Duration = Duration::from_secs(60);
+/// The part of [`RESCAN`] that every node reads, so that others can rely on it. 64 blocks are 13 minutes on Ethereum.
 pub(crate) const OVERLAP: u64 = 64;
 
 /// Receipts with at least this many events are cached briefly. Otherwise each event's task would fetch the whole receipt again.
@@ -42,6 +47,7 @@ pub(crate) struct Page {
 /// Adapts the block range of a query to the density of events, down to a single block.
 pub(crate) struct Pager {
     span: u64,
+    max_span: Tolerance,
     source_reader: SourceReader,
     /// Set if the events are read only once, and a mistake is permanent: see [`LogQuery::bound`].
     pub bound: Option<BlockRef>,
@@ -49,7 +55,7 @@ pub(crate) struct Pager {
 
 impl Default for Pager {
     fn default() -> Self {
-        Self { span: MAX_SPAN_BLOCKS, source_reader: SourceReader::default(), bound: None }
+        Self { span: MAX_SPAN_BLOCKS, max_span: MAX_SPAN, source_reader: SourceReader::default(), bound: None }
     }
 }
 
@@ -62,7 +68,9 @@ impl Pager {
             match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
                     let bytes = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
-                    self.span = next_span(self.span, bytes, events.iter().map(|event| event.id.position.block));
+                    let max_span = self.max_span.blocks(chain.pace());
+                    self.span =
+                        next_span(self.span, max_span, bytes, events.iter().map(|event| event.id.position.block));
                     events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
                     return Ok(Page { events, last_block, last_pruned: None });
                 }
@@ -94,9 +102,10 @@ impl Pager {
         Ok(Page { events, last_block, last_pruned: Some(last) })
     }
 
-    /// How many blocks of the AVS's chain the next scan reads again: about [`OVERLAP`] blocks of a faster source chain.
-    pub fn overlap(&self) -> u64 {
-        (OVERLAP / self.source_reader.ratio.max(1)).max(1)
+    /// How many blocks of the AVS's chain the next scan reads again: the [`RESCAN`], whose minimum counts the blocks of a faster source
+    /// chain.
+    pub fn overlap(&self, pace: Option<Pace>) -> u64 {
+        Tolerance::new((OVERLAP / self.source_reader.ratio.max(1)).max(1), RESCAN_TIME).blocks(pace)
     }
 
     async fn read_blocks(&mut self, chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Vec<Event>, Error> {
@@ -128,17 +137,22 @@ fn unless_pruned(read: Result<Page, Error>) -> Result<Option<Page>, Error> {
 /// The block range of the next query. `blocks` has the block number of each event that the last query returned, in order.
 ///
 /// The density of events counts, not their number: a query that ends at the head sees only the start of a flood.
-fn next_span(span: u64, bytes: usize, mut blocks: impl DoubleEndedIterator<Item = u64> + ExactSizeIterator) -> u64 {
+fn next_span(
+    span: u64,
+    max_span: u64,
+    bytes: usize,
+    mut blocks: impl DoubleEndedIterator<Item = u64> + ExactSizeIterator,
+) -> u64 {
     let count = blocks.len();
     if count < PAGE_EVENTS / 2 {
-        return if bytes < LARGE_PAGE_BYTES { (span + span.div_ceil(4)).min(MAX_SPAN_BLOCKS) } else { span };
+        return if bytes < LARGE_PAGE_BYTES { (span + span.div_ceil(4)).min(max_span) } else { span };
     }
     let first = blocks.next().unwrap_or_default();
     let occupied = blocks.next_back().unwrap_or(first).saturating_sub(first).saturating_add(1);
     (occupied.saturating_mul(PAGE_EVENTS as u64) / count as u64).clamp(1, span)
 }
 
-/// Reads several feeds as one.
+/// Reads several feeds as one. Its pages do not follow the chain's pace, because voters check the leader's pages with their own.
 #[derive(Default)]
 pub(crate) struct MergedPager(BTreeMap<Option<u64>, Pager>);
 
@@ -157,7 +171,8 @@ impl MergedPager {
         let mut last_pruned: Option<u64> = None;
         let mut events = Vec::new();
         for feed in feeds.iter().filter(|feed| !feed.is_empty()) {
-            let pager = self.0.entry(feed.chain_id()).or_default();
+            let max_span = Tolerance::new(MAX_SPAN_BLOCKS, Duration::ZERO);
+            let pager = self.0.entry(feed.chain_id()).or_insert_with(|| Pager { max_span, ..Pager::default() });
             let page = if skips_pruned {
                 pager.read_retained(chain, feed, from, last_block).await?
             } else {
@@ -253,12 +268,13 @@ mod tests {
     /// The next span after a query that found `per_block` events in each of `blocks`.
     fn span_after(span: u64, blocks: Range<u64>, per_block: usize) -> u64 {
         let events: Vec<u64> = blocks.flat_map(|block| std::iter::repeat_n(block, per_block)).collect();
-        next_span(span, 0, events.into_iter())
+        next_span(span, MAX_SPAN_BLOCKS, 0, events.into_iter())
     }
 
     #[test]
     fn a_few_large_events_keep_the_span_from_growing() {
-        let spans = [LARGE_PAGE_BYTES - 1, LARGE_PAGE_BYTES].map(|bytes| next_span(2, bytes, [70, 71].into_iter()));
+        let spans = [LARGE_PAGE_BYTES - 1, LARGE_PAGE_BYTES]
+            .map(|bytes| next_span(2, MAX_SPAN_BLOCKS, bytes, [70, 71].into_iter()));
         assert_eq!(spans, [3, 2]);
     }
 
@@ -286,7 +302,19 @@ mod tests {
         let mut pager = Pager::default();
         for (ratio, overlap) in [(0, OVERLAP), (1, OVERLAP), (6, 10), (48, 1), (120, 1)] {
             pager.source_reader.ratio = ratio;
-            assert_eq!(pager.overlap(), overlap);
+            assert_eq!(pager.overlap(None), overlap);
         }
+    }
+
+    #[test]
+    fn with_200_ms_blocks_a_scan_rereads_a_minute_in_one_page() {
+        let header = |number, timestamp| eigenshift_chain::Header {
+            block: BlockRef { number, hash: B256::ZERO },
+            parent: B256::ZERO,
+            timestamp,
+        };
+        let pace = Some(Pace::between(header(0, 0), header(50, 10)));
+        assert_eq!(Pager::default().overlap(pace), 300);
+        assert_eq!(MAX_SPAN.blocks(pace), 2_000);
     }
 }

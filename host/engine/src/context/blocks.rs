@@ -3,28 +3,26 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use eigenshift_chain::pace::{Pace, Tolerance};
 use eigenshift_chain::{Chain, Error, Header};
 use eigenshift_types::BlockRef;
 
-use crate::chain::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS};
+use crate::chain::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS, MAX_ENDPOINT_LAG_TIME};
 use crate::chain::pace::blocks_in;
 use crate::context::AvsContext;
 
-/// How far a healthy endpoint may lag behind the others on a fast chain, where this allows more blocks.
-const MAX_ENDPOINT_LAG: Duration = Duration::from_secs(60);
-
-/// Checks of final blocks run once in this many blocks while a cluster is idle. It is an epoch of Ethereum.
-const IDLE_CHECK_BLOCKS: u64 = 32;
+/// The interval between checks of final blocks while a cluster is idle. 32 blocks are an epoch of Ethereum.
+const IDLE_CHECK_INTERVAL: Tolerance = Tolerance::new(32, Duration::from_secs(45));
 
 /// Whether an idle node repeats a check of final blocks, which it last ran when its head was `checked_at`.
-pub(crate) fn is_idle_check_due(checked_at: Option<u64>, head: u64) -> bool {
-    checked_at.is_none_or(|checked_at| head.abs_diff(checked_at) >= IDLE_CHECK_BLOCKS)
+pub(crate) fn is_idle_check_due(checked_at: Option<u64>, head: u64, pace: Option<Pace>) -> bool {
+    checked_at.is_none_or(|checked_at| head.abs_diff(checked_at) >= IDLE_CHECK_INTERVAL.blocks(pace))
 }
 
 /// Whether the block `number` is further ahead of `head` than the lag of this node's endpoint can explain.
 pub(crate) async fn is_far_ahead(chain: &dyn Chain, head: Header, number: u64) -> Result<bool, Error> {
     let distance = number.saturating_sub(head.block.number);
-    Ok(distance > MAX_ENDPOINT_LAG_BLOCKS && distance > blocks_in(chain, head, MAX_ENDPOINT_LAG).await?)
+    Ok(distance > MAX_ENDPOINT_LAG_BLOCKS && distance > blocks_in(chain, head, MAX_ENDPOINT_LAG_TIME).await?)
 }
 
 /// Whether a block has enough confirmations and is still canonical.
@@ -82,12 +80,12 @@ mod tests {
         let mut checked_at = None;
         let mut checks = 0;
         for head in 0..7_200 {
-            if is_idle_check_due(checked_at, head) {
+            if is_idle_check_due(checked_at, head, None) {
                 checked_at = Some(head);
                 checks += 1;
             }
         }
         assert_eq!(checks, 225);
-        assert!(is_idle_check_due(checked_at, 7_000), "a reorg has shortened the chain");
+        assert!(is_idle_check_due(checked_at, 7_000, None), "a reorg has shortened the chain");
     }
 }

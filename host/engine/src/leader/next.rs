@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_chain::pace::Pace;
 use eigenshift_consensus::PeerHealth;
 use eigenshift_ledger::command::{Command, ComplaintKind, HealthIssue};
 use eigenshift_ledger::rotation;
@@ -11,7 +12,7 @@ use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{B256, BlockRef, NodeId, Outcome, TaskIndex};
 
-use crate::chain::confirmed::MAX_ENDPOINT_LAG_BLOCKS;
+use crate::chain::confirmed::MAX_ENDPOINT_LAG;
 use crate::context::Timeouts;
 use crate::context::slow::{Elapsed, extend};
 use crate::util::since::Since;
@@ -33,6 +34,7 @@ pub(super) struct LeaderView {
     pub head: BlockRef,
     /// Its timestamp.
     pub head_time: u64,
+    pub pace: Option<Pace>,
     /// The time limits of the slow bundles.
     pub extra_times: BTreeMap<B256, Duration>,
     /// The tasks whose long call is queued or running on this node.
@@ -249,7 +251,7 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
                 let reference = task.spec.reference_block.number;
                 let head = view.head.number;
                 // A faulty leader may have chosen a reference block so far in the future that the task would never expire.
-                let is_far_ahead = reference > head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
+                let is_far_ahead = reference > head.saturating_add(MAX_ENDPOINT_LAG.blocks(view.pace));
                 if head >= reference.saturating_add(blocks) {
                     (Outcome::Expired, Some(view.head))
                 } else if is_far_ahead && open_for >= timeouts.idle_after {

@@ -53,6 +53,7 @@ impl Leader {
             predecessor: None,
             head: block(10),
             head_time: 0,
+            pace: None,
             extra_times: BTreeMap::new(),
             working: BTreeSet::new(),
             first_seen: Since::default(),

@@ -73,6 +73,7 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
         predecessor: ctx.group.predecessor(),
         batch_wait: ctx.batch_wait(),
         head: head.block,
+        pace: ctx.chain.pace(),
         head_time: head.timestamp,
         extra_times,
         working,

@@ -271,7 +271,7 @@ impl ChainBacklog {
         let ScanState { anchor, anchor_checked_at, .. } = scan_state;
         let head = ctx.chain.heads().borrow().block.number;
         let last = ctx.ledger.read(|state| state.queue.cursor?.block.checked_sub(1));
-        if anchor.map(|known| known.number) == last && !is_idle_check_due(*anchor_checked_at, head) {
+        if anchor.map(|known| known.number) == last && !is_idle_check_due(*anchor_checked_at, head, ctx.chain.pace()) {
             return Ok(());
         }
         *anchor_checked_at = Some(head);

@@ -405,7 +405,7 @@ pub(super) async fn trigger_reason(queue: &Queue, id: TaskId, is_thorough: bool)
 fn is_slot_early(queue: &Queue, trigger: &TriggerId) -> bool {
     let unix_ms = queue.health.agreed_time();
     let head = queue.ctx.chain.heads().borrow().block.number;
-    let progress = Progress { unix_ms, head, ready_block: None };
+    let progress = Progress { unix_ms, head, pace: queue.ctx.chain.pace(), ready_block: None };
     match queue.ctx.active_logic().and_then(|logic| schedule_of(logic.source()?, trigger)) {
         Some((schedule, start)) => start > progress.horizon(&schedule),
         None => unix_ms.is_some_and(|now| trigger.begins_after(now.saturating_add(MAX_EARLY_MS))),

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::source::search::{boundary, header};
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, MAX_CHANGES, Position, QueueChange};
@@ -29,9 +30,9 @@ use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
-/// Minimum number of blocks by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
+/// Minimum distance by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
 /// it lets the ledger drop *marks*, which are its records of handled events after the cursor.
-const MIN_STEP_BLOCKS: u64 = 256;
+const MIN_STEP: Tolerance = Tolerance::new(256, Duration::from_secs(240));
 
 /// The position up to which this node has verified that all questions are handled.
 #[derive(Default)]
@@ -270,7 +271,9 @@ impl Advancer {
     pub async fn run(&mut self, queue: &Queue) -> Duration {
         let ctx = &queue.ctx;
         let head = ctx.chain.heads().borrow().block.number;
-        if ctx.ledger.read(|state| state.queue.marks.is_empty()) && !is_idle_check_due(self.idle_at, head) {
+        if ctx.ledger.read(|state| state.queue.marks.is_empty())
+            && !is_idle_check_due(self.idle_at, head, ctx.chain.pace())
+        {
             return ctx.timeouts.scan_interval();
         }
         let has_more = advance(queue).await;
@@ -295,7 +298,8 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     // Without events the cursor moves too, or the first event trigger would replay the cluster's history.
     let head = ctx.chain.heads().borrow().block.number;
     let last = ctx.ledger.read(|state| state.queue.cursor.map_or(state.start_block(), |cursor| cursor.block));
-    if feeds.is_empty() && head < last.saturating_add(MIN_STEP_BLOCKS + OVERLAP) {
+    let min_step = MIN_STEP.blocks(ctx.chain.pace());
+    if feeds.is_empty() && head < last.saturating_add(min_step + OVERLAP) {
         return Ok(false);
     }
     let last_final = final_number(&*ctx.chain).await?;
@@ -316,7 +320,7 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     let is_worth_advancing = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
-        to > from && (to.block >= from.block.saturating_add(MIN_STEP_BLOCKS) || ctx.ledger.read(has_marks))
+        to > from && (to.block >= from.block.saturating_add(min_step) || ctx.ledger.read(has_marks))
     };
     if !is_worth_advancing(target) {
         return Ok(false);

@@ -14,7 +14,7 @@ use eigenshift_types::B256;
 use eigenshift_types::logic::{Blame, CallError};
 
 use crate::chain::confirmed::final_number;
-use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager, probe};
+use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager, RESCAN, probe};
 use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
@@ -250,8 +250,11 @@ impl Events {
         let Some(confirmed) = confirmed.filter(|confirmed| *confirmed >= self.cursor) else { return Ok(false) };
         let newest = feed.readable(&*ctx.chain, confirmed).await?;
         let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
+        let pace = ctx.chain.pace();
+        // Without a queue, the ledger does not record dropped events, so a longer rescan would revive those of an earlier leader.
+        let rescan = if ctx.rules().has_question_queue() { RESCAN.blocks(pace) } else { OVERLAP };
         let first = |state: &State| state.queue.cursor.unwrap_or_default().max(Position::start_of(state.start_block()));
-        let repeated = Position::start_of(self.cursor.saturating_sub(OVERLAP).max(self.repeat_from));
+        let repeated = Position::start_of(self.cursor.saturating_sub(rescan).max(self.repeat_from));
         let from = repeated.max(ctx.ledger.read(first)).max(window_floor(ctx).await?);
         if from.block > newest {
             return Ok(false);
@@ -271,7 +274,7 @@ impl Events {
             self.repeat_from = last.saturating_add(1);
         }
         let next = page.last_block.saturating_add(1);
-        self.repeat_from = self.repeat_from.max(next.saturating_sub(self.pager.overlap()));
+        self.repeat_from = self.repeat_from.max(next.saturating_sub(self.pager.overlap(pace)));
         if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
             self.repeat_from = next;
         }

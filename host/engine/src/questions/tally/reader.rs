@@ -11,7 +11,7 @@ use eigenshift_types::{Address, B256};
 
 use super::book::{Book, Checkpoint, Entry};
 use crate::chain::confirmed::final_number;
-use crate::chain::event_log::{OVERLAP, Pager};
+use crate::chain::event_log::{Pager, RESCAN};
 use crate::chain::feed::Feed;
 use crate::diagnosis::tally::TallyStatus;
 
@@ -62,7 +62,8 @@ impl Reader {
         let settled = match stored.filter(|stored| stored.index <= count) {
             Some(stored) => stored,
             None if count == 0 => {
-                Checkpoint { block: head.block.number.saturating_sub(2 * OVERLAP), ..Checkpoint::default() }
+                let margin = 2 * RESCAN.blocks(chain.pace());
+                Checkpoint { block: head.block.number.saturating_sub(margin), ..Checkpoint::default() }
             }
             None => Box::pin(first_checkpoint(chain, contract, &feed, head, count)).await?,
         };

@@ -4,7 +4,9 @@
 //! transaction before sending it, tracks it, and replaces it when needed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{Cause, Command, PlanTask};
@@ -27,8 +29,8 @@ use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 
-/// A plan is closed after this many blocks if the plugin still cannot produce its transaction.
-const PLAN_TIMEOUT_BLOCKS: u64 = 1000;
+/// A plan is closed after this long if the plugin still cannot produce its transaction.
+const PLAN_TIMEOUT: Tolerance = Tolerance::new(1000, Duration::from_secs(900));
 
 /// Signs the call that creates a task on chain, records it in the ledger, and sends it.
 pub(crate) async fn record_and_send(
@@ -166,7 +168,8 @@ async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall
     let logic = outbox.ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
-    let is_recent = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
+    let timeout_blocks = PLAN_TIMEOUT.blocks(outbox.ctx.chain.pace());
+    let is_recent = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < timeout_blocks;
     match catch_panic(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {

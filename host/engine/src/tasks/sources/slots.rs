@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_chain::pace::Pace;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 
-use crate::chain::confirmed::MAX_ENDPOINT_LAG_BLOCKS;
+use crate::chain::confirmed::MAX_ENDPOINT_LAG;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, counts_blocks, name_of, schedule_of, slot_number};
@@ -88,6 +89,7 @@ pub(crate) struct Progress {
     /// None while the members' clocks disagree.
     pub unix_ms: Option<u64>,
     pub head: u64,
+    pub pace: Option<Pace>,
     /// The newest block that is confirmed, and at least `reference-lag` behind the head. None if that is unknown.
     pub ready_block: Option<u64>,
 }
@@ -102,14 +104,14 @@ impl Progress {
             None => None,
         };
         let lag = ctx.setting(|settings| settings.reference_lag);
-        Self { unix_ms, head, ready_block: confirmed.min(head.checked_sub(lag)) }
+        Self { unix_ms, head, pace: ctx.chain.pace(), ready_block: confirmed.min(head.checked_sub(lag)) }
     }
 
     /// The latest start of a slot for which an honest leader can have created a task by now.
     pub fn horizon(&self, schedule: &Schedule) -> u64 {
         match schedule {
             Schedule::Cron { .. } => self.unix_ms.unwrap_or(u64::MAX).saturating_add(MAX_EARLY_MS),
-            Schedule::Blocks { .. } => self.head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS),
+            Schedule::Blocks { .. } => self.head.saturating_add(MAX_ENDPOINT_LAG.blocks(self.pace)),
         }
     }
 
@@ -191,7 +193,8 @@ mod tests {
         let newest_slots =
             used.iter().map(|start| TriggerId::Timer { name: "job".to_owned(), start: *start }).collect();
         let state = State { newest_slots, ..Sim::with(|_| {}).state().clone() };
-        Progress { unix_ms: Some(unix_ms), head, ready_block: head.checked_sub(2) }.due_slot(&state, schedule)
+        Progress { unix_ms: Some(unix_ms), head, pace: None, ready_block: head.checked_sub(2) }
+            .due_slot(&state, schedule)
     }
 
     #[test]
@@ -219,7 +222,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, false));
         let mut state = sim.state().clone();
         state.tasks.get_mut(&0).unwrap().trigger = TriggerId::Timer { name: "job".to_owned(), start: TODAY };
-        let noon = Progress { unix_ms: Some(TODAY + DAY_MS / 2), head: 0, ready_block: None };
+        let noon = Progress { unix_ms: Some(TODAY + DAY_MS / 2), head: 0, pace: None, ready_block: None };
         assert_eq!(noon.due_slot(&state, &daily()).map(|slot| slot.start), Some(TODAY));
     }
 

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tracing::Instrument;
 
 use crate::authority::refusal::NoResponse;
-use crate::chain::confirmed::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
+use crate::chain::confirmed::{MAX_ENDPOINT_LAG, final_number};
 use crate::context::AvsContext;
 use crate::leader::rotation;
 use crate::logic::signer::DryRunSigner;
@@ -366,8 +366,8 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
     let mut heads = ctx.chain.heads();
     let first = heads.borrow().block.number;
     // This node's endpoint may lag, or the aggregator may have fabricated the block.
-    let last =
-        block.number.clamp(first, first.saturating_add(MAX_ENDPOINT_LAG_BLOCKS)).saturating_add(RECEIPT_GRACE_BLOCKS);
+    let max_lag = MAX_ENDPOINT_LAG.blocks(ctx.chain.pace());
+    let last = block.number.clamp(first, first.saturating_add(max_lag)).saturating_add(RECEIPT_GRACE_BLOCKS);
     let earliest_complaint = ctx.now() + RECEIPT_GRACE_PERIOD;
     loop {
         let head = heads.borrow_and_update().block.number;
