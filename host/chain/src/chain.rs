@@ -112,6 +112,18 @@ pub trait Payer: Send + Sync {
     fn hold(&self, bytes: u64) -> Box<dyn Send + Sync>;
 }
 
+/// How soon a user of [`Chain::heads`] needs new blocks, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Demand {
+    /// An idle follower: the head may be several seconds old.
+    Background,
+    /// An idle leader, which waits for the next event: a block may arrive a second later.
+    Events,
+    /// As soon as possible.
+    Work,
+}
+
 /// The health of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -250,6 +262,23 @@ pub trait Chain: Send + Sync + 'static {
     fn pace(&self) -> Option<Pace> {
         None
     }
+
+    /// Declares a demand for this handle and its clones, until `demand` is dropped. The highest demand on a connection counts, and a
+    /// handle without one has [`Demand::Work`]. Returns false if this chain ignores demands.
+    ///
+    /// A wrapper forwards this method together with [`Chain::is_resting`] and [`Chain::refresh_head`], or none of them.
+    fn declare_demand(&self, demand: &Arc<Demand>) -> bool {
+        let _ = demand;
+        false
+    }
+
+    /// Returns whether [`Chain::heads`] is updated less often than usual, because the chain is fast and all its users are idle.
+    fn is_resting(&self) -> bool {
+        false
+    }
+
+    /// Updates [`Chain::heads`] if it is older than it would be with [`Demand::Work`]. A failure shows in [`Chain::silent_for`].
+    async fn refresh_head(&self) {}
 
     /// Returns the highest fee that [`Chain::prepare`] offers, in wei per gas. `None` if there is no limit.
     fn max_fee_per_gas(&self) -> Option<u128> {

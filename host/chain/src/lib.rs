@@ -65,7 +65,7 @@ pub mod wallet;
 pub mod web3signer;
 
 pub use chain::{
-    Chain, EndpointStatus, Header, LogFilter, MAX_CALL_GAS, Payer, Receipt, RequestCounts, RequestTotals,
+    Chain, Demand, EndpointStatus, Header, LogFilter, MAX_CALL_GAS, Payer, Receipt, RequestCounts, RequestTotals,
     SignedTransaction, TransactionRequest,
 };
 #[cfg(feature = "embedded")]

@@ -55,9 +55,9 @@ impl Connection {
         self.clock.monotonic().saturating_sub(self.view.lock().poll_due_at)
     }
 
-    /// Whether the view may be used: polls succeed, and nothing has contradicted the last one.
+    /// Whether the view may be used: polls succeed, none was skipped, and nothing has contradicted the last one.
     fn is_current(&self) -> bool {
-        self.silent_for() <= self.options.poll_interval && self.view.lock().is_confirmed()
+        !self.has_skipped_poll() && self.silent_for() <= self.options.poll_interval && self.view.lock().is_confirmed()
     }
 
     /// Records and publishes the reply to a request that began at `began`.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::pace::Pace;
 use crate::{
-    Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts,
+    Bid, Chain, Demand, EndpointStatus, Error, GasPrice, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts,
     RequestTotals, SignedTransaction, Signer, TransactionRequest,
 };
 
@@ -230,6 +230,19 @@ impl Chain for LazyChain {
 
     fn pace(&self) -> Option<Pace> {
         self.connected().ok()?.pace()
+    }
+
+    fn declare_demand(&self, demand: &Arc<Demand>) -> bool {
+        self.connected().is_ok_and(|chain| chain.declare_demand(demand))
+    }
+
+    fn is_resting(&self) -> bool {
+        self.connected().is_ok_and(|chain| chain.is_resting())
+    }
+
+    async fn refresh_head(&self) {
+        let Ok(chain) = self.connected() else { return };
+        chain.refresh_head().await;
     }
 
     fn max_fee_per_gas(&self) -> Option<u128> {

@@ -17,6 +17,7 @@ mod offers;
 mod permits;
 mod poll;
 mod replies;
+mod rest;
 mod retention;
 mod rhythm;
 pub mod rules;
@@ -54,6 +55,7 @@ use self::headers::HeaderCache;
 use self::merge::Merged;
 use self::offers::Offers;
 use self::replies::is_request_at_fault;
+use self::rest::{Demands, Live};
 use self::scans::{Query, Scans};
 use self::spans::Spans;
 use self::view::{Stamp, View};
@@ -66,7 +68,7 @@ use crate::chain::READER;
 use crate::fees::{Bid, GasPrice};
 use crate::pace::{Pace, Tolerance};
 use crate::{
-    Chain, EndpointStatus, Error, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts, RequestTotals,
+    Chain, Demand, EndpointStatus, Error, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts, RequestTotals,
     SignedTransaction, Signer, TransactionRequest,
 };
 use eigenshift_types::{BlockRef, EventLog};
@@ -88,7 +90,7 @@ pub struct EthereumOptions {
     /// Further endpoints of the same chain. If one does not reply, rejects a request or lacks a block, the next one is tried.
     pub fallbacks: Vec<RpcUrl>,
     /// How often the latest block is polled. On a regular chain, polling pauses until the next block is due, and is then
-    /// briefly more frequent.
+    /// briefly more frequent. Idle users of a fast chain poll less often: see [`Demand`].
     pub poll_interval: Duration,
     /// Timeout of one request. If there are n endpoints, the request is also sent to the next one after 1/n of the timeout (hedging).
     /// Before it is sent, a request may wait up to the same timeout for a permit, see `max_in_flight`.
@@ -141,9 +143,10 @@ pub struct EthereumChain {
     /// Replaces the one in the connection's options.
     max_fee_per_gas: u128,
     is_plugin: bool,
+    demands: Arc<Demands>,
 }
 
-eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, receipt_reads, max_fee_per_gas, is_plugin);
+eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, receipt_reads, max_fee_per_gas, is_plugin, demands);
 
 /// A call at a block.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -168,6 +171,10 @@ struct Connection {
     /// Publishes the view's head.
     heads: watch::Sender<Header>,
     poll_now: Arc<Notify>,
+    /// Those of each handle.
+    demands: Live<Demands>,
+    /// During a pause, when the next poll would have been due (monotonic). Every poll signals it.
+    rest: watch::Sender<Option<Duration>>,
     headers: HeaderCache,
     /// The last block that an endpoint has returned for the tag `finalized`.
     finalized: Mutex<Option<u64>>,
@@ -212,6 +219,8 @@ impl EthereumChain {
             view: Mutex::new(View::new(head, env.clock.monotonic().saturating_add(interval))),
             heads: watch::Sender::new(head.header),
             poll_now: Arc::clone(&poll_now),
+            demands: Live::default(),
+            rest: watch::Sender::new(None),
             headers: HeaderCache::default(),
             finalized: Mutex::default(),
             offers: Mutex::default(),
@@ -242,6 +251,7 @@ impl EthereumChain {
             receipt_reads: Arc::new(Semaphore::new(CONCURRENT_BLOCKS)),
             max_fee_per_gas,
             is_plugin: false,
+            demands: connection.add_handle(),
         }
     }
 
@@ -520,6 +530,19 @@ impl Chain for EthereumChain {
 
     fn pace(&self) -> Option<Pace> {
         self.connection.view.lock().meter.pace()
+    }
+
+    fn declare_demand(&self, demand: &Arc<Demand>) -> bool {
+        self.connection.declare(&self.demands, demand);
+        true
+    }
+
+    fn is_resting(&self) -> bool {
+        self.connection.is_resting()
+    }
+
+    async fn refresh_head(&self) {
+        self.connection.refresh_head().await;
     }
 
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::Connection;
 use super::blocks::fetch_head;
+use super::rest::Pauses;
 use super::rhythm::Rhythm;
 
 /// How often the newest blocks of several endpoints are compared.
@@ -28,18 +29,20 @@ struct BlockTimes {
     newest: Duration,
     /// Moving average of the time between two blocks.
     average: Duration,
+    /// By how much an idle connection delays its next poll. That time says nothing about the chain.
+    rest: Duration,
 }
 
 impl BlockTimes {
     fn record(&mut self, now: Duration) {
-        let last = now.saturating_sub(self.newest);
+        let last = now.saturating_sub(self.newest).saturating_sub(self.rest);
         self.average = if self.average.is_zero() { last } else { (self.average * 3 + last) / 4 };
         self.newest = now;
     }
 
     /// How late the next block is.
     fn overdue(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.newest).saturating_sub(self.average * 3 / 2 + LATE_BLOCK_GRACE)
+        now.saturating_sub(self.newest).saturating_sub(self.average * 3 / 2 + self.rest + LATE_BLOCK_GRACE)
     }
 }
 
@@ -51,7 +54,8 @@ pub(super) async fn run(
     clock: Arc<dyn Clock>,
     interval: Duration,
 ) {
-    let block_times = Mutex::new(BlockTimes { newest: clock.monotonic(), average: Duration::ZERO });
+    let block_times =
+        Mutex::new(BlockTimes { newest: clock.monotonic(), average: Duration::ZERO, rest: Duration::ZERO });
     // Run both concurrently: the comparison waits for the slowest endpoint.
     tokio::select! {
         () = poll(&connection, &provider, &poll_now, &block_times, clock.as_ref(), interval) => {}
@@ -89,6 +93,8 @@ async fn poll(
     interval: Duration,
 ) {
     let mut rhythm = Rhythm::new(interval);
+    let mut pauses = Pauses::default();
+    let mut pause: Option<Duration> = None;
     let mut delay = interval;
     let mut last = connection.upgrade().map(|connection| connection.head().header);
     loop {
@@ -99,6 +105,11 @@ async fn poll(
         }
         let Some(began) = connection.upgrade().map(|connection| connection.stamp()) else { return };
         let polled_at = clock.monotonic();
+        // If a pause ends early, silence counts from now.
+        if let Some(connection) = pause.and_then(|_| connection.upgrade()) {
+            let mut view = connection.view.lock();
+            view.poll_due_at = view.poll_due_at.min(polled_at);
+        }
         let reply = fetch_head(provider).await;
         let Some(connection) = connection.upgrade() else { return };
         let now = clock.monotonic();
@@ -112,8 +123,15 @@ async fn poll(
                     block_times.lock().record(now);
                 }
                 rhythm.record(header.block.number, header.timestamp, polled_at);
-                delay = rhythm.delay(now);
+                pauses.record(header.block.number, now);
+                // Whoever waits for this poll must find its head.
                 connection.adopt(head, began);
+                pause = connection.begin_pause(&pauses, now);
+                if pause.is_some() {
+                    // Polls that skip blocks cannot keep the phase.
+                    rhythm = Rhythm::new(interval);
+                }
+                delay = pause.unwrap_or_else(|| rhythm.delay(now));
                 let mut view = connection.view.lock();
                 view.poll_due_at = now.saturating_add(delay);
                 view.period = rhythm.period();
@@ -121,9 +139,14 @@ async fn poll(
             Err(error) => {
                 tracing::debug!(%error, "cannot read the newest block");
                 delay = interval;
+                if pause.take().is_some() {
+                    connection.view.lock().invalidate();
+                }
+                connection.rest.send_replace(None);
                 let mut view = connection.view.lock();
                 view.poll_due_at = view.poll_due_at.min(polled_at);
             }
         }
+        block_times.lock().rest = pause.unwrap_or_default().saturating_sub(interval);
     }
 }

@@ -27,6 +27,7 @@ impl Endpoints {
         let endpoint = self.endpoint(url, EthereumOptions { max_fee_per_gas: 0, ..options.clone() });
         let mut connection = endpoint.connection.lock().await;
         if let Some(known) = connection.upgrade() {
+            known.refresh_head().await;
             return Ok(EthereumChain::handle(&known, options.max_fee_per_gas));
         }
         let connected = EthereumChain::connect(url, options, env).await?;

@@ -1,14 +1,14 @@
 //! What a connection saves on requests, and which replies of a full node it does not take at face value.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U64};
-use eigenshift_chain::{Chain, Endpoints, Error, EthereumChain, EthereumOptions, LogFilter};
+use eigenshift_chain::{Chain, Demand, Endpoints, Error, EthereumChain, EthereumOptions, LogFilter};
 use eigenshift_env::{Clock, Env};
 use eigenshift_testing::chain::endpoint::{Reply, serve};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 
 use crate::endpoint::{at, block, chain, healthy, idle, transaction};
@@ -111,6 +111,68 @@ async fn a_read_that_finds_a_newer_block_updates_the_heads() {
     chain.header_by_number(103).await.unwrap();
     let mut heads = chain.heads();
     within("the new head", async { heads.wait_for(|head| head.block.number == 105).await.map(drop).unwrap() }).await;
+}
+
+/// A clock in seconds that the test sets. No sleep ends, so every poll has a cause.
+struct Paused(AtomicU64);
+
+impl Clock for Paused {
+    fn unix_ms(&self) -> u64 {
+        eigenshift_env::sim::WALL_START_MS
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_secs(self.0.load(Ordering::SeqCst))
+    }
+
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending::<()>())
+    }
+}
+
+// On one thread, the test sees only polls that have ended.
+#[tokio::test]
+async fn an_idle_connection_to_a_fast_chain_polls_on_request_and_resumes_for_work() {
+    let clock = Arc::new(Paused(AtomicU64::new(0)));
+    let polls = Arc::new(AtomicU64::new(0));
+    let seconds = Arc::clone(&clock);
+    let counted = Arc::clone(&polls);
+    let address = serve(None, move |method, params| {
+        if method != "eth_getBlockByNumber" {
+            return healthy(method);
+        }
+        counted.fetch_add(u64::from(params[0] == "latest"), Ordering::SeqCst);
+        let head = u8::try_from(5 * seconds.0.load(Ordering::SeqCst)).unwrap();
+        let number = number(&params[0]).unwrap_or(head);
+        Reply::Result(block(number.into(), number))
+    })
+    .await;
+    let env = Env { clock: clock.clone(), ..Env::real() };
+    let url = at(&format!("http://{address}"));
+    let chain = EthereumChain::connect(&url, EthereumOptions::default(), &env).await.unwrap();
+    let follower = Arc::new(Demand::Background);
+    assert!(chain.declare_demand(&follower));
+    let mut heads = chain.heads();
+    for second in [1, 20] {
+        clock.0.store(second, Ordering::SeqCst);
+        chain.header_by_number(5 * second).await.unwrap();
+        within("a poll", async { heads.changed().await.unwrap() }).await;
+    }
+    assert!(chain.is_resting());
+
+    clock.0.store(30, Ordering::SeqCst);
+    assert_eq!(chain.silent_for(), Duration::ZERO);
+    let before = polls.load(Ordering::SeqCst);
+    for _ in 0..3 {
+        within("the refresh", chain.refresh_head()).await;
+        assert_eq!((heads.borrow_and_update().block.number, polls.load(Ordering::SeqCst)), (150, before + 1));
+    }
+
+    clock.0.store(31, Ordering::SeqCst);
+    let task = Arc::new(Demand::Work);
+    chain.declare_demand(&task);
+    within("a poll", async { heads.changed().await.unwrap() }).await;
+    assert!(!chain.is_resting());
 }
 
 // On one thread, the endpoint cannot reply before all calls have begun.
