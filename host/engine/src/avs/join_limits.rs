@@ -177,6 +177,7 @@ impl Lookups {
             newest.read_at = Some(now);
         }
         let Some(settings) = ctx.setting(|settings| Some(settings.clone())) else { return false };
+        ctx.refresh_head().await;
         let head = *ctx.chain.heads().borrow();
         match ctx.operator_sets.at(&Scope::of(&settings), &head).await {
             Ok(operators) => {

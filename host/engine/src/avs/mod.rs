@@ -13,6 +13,7 @@
 //! - `examiner`: collects the evidence for why a question is held up. `stories`: searches and explains questions.
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
 //! - `costs`: the figures for the operator's overview of all AVSs.
+//! - `demand`: whether the AVS is idle, so that its chain may be polled less often.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority. [`captured`]: from a ledger that may be forged.
 //! - `reversion`: the recovery from an old copy of the data directory.
@@ -21,6 +22,7 @@
 mod applications;
 pub mod captured;
 mod costs;
+mod demand;
 mod examiner;
 mod host;
 pub mod join;

@@ -22,6 +22,12 @@ use crate::tasks::signer::batch_relay;
 use crate::telemetry::times::millis;
 use crate::util::coalescer::MAX_GROUP_ITEMS;
 
+/// False for requests that idle members send routinely, and whose replies do not depend on the newest block.
+const fn needs_head(kind: RequestKind) -> bool {
+    use RequestKind::{Applied, BundlePart, Disk, Findings, Opposes, Reaches, Stance, StatePart, Time};
+    !matches!(kind, Applied | BundlePart | Disk | Findings | Opposes | Reaches | Stance | StatePart | Time)
+}
+
 impl AvsHandle {
     /// Serves the other members' requests.
     pub(super) fn request_handler(&self) -> AskHandler {
@@ -41,6 +47,9 @@ impl AvsHandle {
         let refused = |error: JoinError| refusal(error.code(), &error);
         let kind = RequestKind::from_name(kind).ok_or_else(|| RequestCode::UnknownRequest.refusal(kind))?;
         let incoming = kind.decode(body)?;
+        if needs_head(kind) {
+            self.ctx.refresh_head().await;
+        }
         Ok(match incoming {
             Incoming::CreateTask(TaskRequest { key, payload }, reply) => {
                 reply(&self.creator.request(key, payload).await.map_err(RequestError::from)?)

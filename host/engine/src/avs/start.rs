@@ -16,7 +16,7 @@ use tracing::Span;
 
 use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
-use super::{AvsHandle, HostServices, reversion};
+use super::{AvsHandle, HostServices, demand, reversion};
 use crate::applications::intake::Intake;
 use crate::authority::contract::Contract;
 use crate::authority::keys::{SigningKey, SigningKeys};
@@ -402,6 +402,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised(handle.intake.clone(), Intake::run);
     ctx.spawn_supervised(handle.shared_map.clone(), keeper::run);
     ctx.spawn_supervised((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));
+    ctx.spawn_supervised((outbox.clone(), backlog.clone()), |(outbox, backlog)| demand::run(outbox, backlog));
     ctx.spawn_supervised((outbox, reorg_signal.subscribe()), |(outbox, reorgs)| manager::run(outbox, reorgs));
     // Leadership. These loops keep state across terms, so they do not run as workers.
     let sources = intake::TriggerSources {

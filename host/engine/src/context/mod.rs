@@ -52,6 +52,9 @@ use crate::telemetry::counters::{Counter, Counters};
 use crate::telemetry::history::Recorder;
 use crate::util::since::Since;
 
+/// How long work waits for a new head. It is half the time in which a member must reply to a ping.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
@@ -228,6 +231,13 @@ impl AvsContext {
     /// because a JSON line shows only its innermost span.
     pub fn task_span(&self, index: TaskIndex, role: &'static str) -> Span {
         tracing::error_span!("task", avs = %self.service.avs, index, role)
+    }
+
+    /// Updates the polled head if this node has been idle. Call it before work that may follow an idle period.
+    pub async fn refresh_head(&self) {
+        if self.chain.is_resting() {
+            self.env.timeout(REFRESH_TIMEOUT, self.chain.refresh_head()).await;
+        }
     }
 
     /// This node's monotonic time.

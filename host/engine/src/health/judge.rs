@@ -22,6 +22,9 @@ use crate::telemetry::counters::Counter;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node compares its chain head with the other voters' heads once in this many checks.
 const CHECKS_PER_COMPARISON: u32 = 2;
+/// An idle leader asks for the voters' heads only this often, because each reply costs an idle follower a poll. It is just below the
+/// follower's own pause, which the poll restarts.
+const IDLE_COMPARISON_SECONDS: u64 = 14;
 /// Time between two health checks of remote signers. Also the timeout of the BLS signer's check.
 const SIGNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -129,7 +132,10 @@ impl Judge {
         {
             self.is_behind = is_behind;
         }
-        self.majority_head = health.poll_majority_head().await;
+        // By the clock, so that the AVSs of a host ask together.
+        let is_due = ctx.now().as_secs() % IDLE_COMPARISON_SECONDS < u64::from(CHECKS_PER_COMPARISON);
+        let asks = is_due || self.is_behind || !ctx.chain.is_resting();
+        self.majority_head = if asks { health.poll_majority_head().await } else { None };
     }
 }
 

@@ -20,6 +20,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// An idle node looks for other programs' transactions once both have passed.
 const IDLE_CHECK_BLOCKS: u64 = 25;
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Replaces the interval while the chain [rests](eigenshift_chain::Chain::is_resting). It equals the blocks on Ethereum.
+const RESTING_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The account is read this often after a reorg, because the endpoint may still serve the old count at first.
 const READS_AFTER_REORG: u32 = 8;
 const MAX_CONCURRENT_ACTIONS: usize = 8;
@@ -68,17 +70,21 @@ impl Outbox {
         REFRESH_INTERVAL.min(self.ctx.timeouts.retry_most)
     }
 
-    fn needs_attention(&self) -> bool {
+    /// Whether a transaction of the account waits for a block or for its receipt.
+    pub(crate) fn has_pending(&self) -> bool {
         let seen = self.funds.decision().map(|decision| decision.seen);
         let mined = seen.map_or(0, |seen| seen.mined);
         let is_sent = |slot: &Slot| slot.owner == self.ctx.service.avs && (slot.signed.is_some() || seen.is_none());
         let has_unmined = self.account.nonces().slots.range(mined..).any(|(_, slot)| is_sent(slot));
-        let now = self.now();
-        let is_due = |at| now.is_past(at, IDLE_CHECK_BLOCKS, IDLE_CHECK_INTERVAL);
-        has_unmined
-            || seen.is_some_and(|seen| seen.mined < seen.pending)
-            || self.funds.spending.awaits_receipts(mined)
-            || (seen.is_none_or(|seen| is_due(seen.at)) && self.funds.sends_transactions())
+        has_unmined || seen.is_some_and(|seen| seen.mined < seen.pending) || self.funds.spending.awaits_receipts(mined)
+    }
+
+    fn needs_attention(&self) -> bool {
+        let interval = if self.ctx.chain.is_resting() { RESTING_CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
+        let is_due = |at| self.now().is_past(at, IDLE_CHECK_BLOCKS, interval);
+        self.has_pending()
+            || (self.funds.decision().is_none_or(|decision| is_due(decision.seen.at))
+                && self.funds.sends_transactions())
     }
 
     /// The decision for the current block.

@@ -232,7 +232,10 @@ impl ChainBacklog {
             let checked = self.check_watched().await;
             check_failures.record(&ctx.counters, ctx.now(), &checked);
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
-            if has_space || ctx.now() >= scan_state.next_scan {
+            // An idle leader's own scan reads the same events.
+            let rests = scan_state.is_idle && ctx.chain.is_resting() && ctx.leads();
+            let delay = if rests { ctx.timeouts.tally_interval() } else { Duration::ZERO };
+            if has_space || ctx.now() >= scan_state.next_scan + delay {
                 if scan_state.is_idle {
                     // The scans of all AVSs share one request if they run when a block arrives.
                     let mut heads = ctx.chain.heads();

@@ -54,6 +54,7 @@ impl Runner {
         // A task has no index until the transaction that creates it is confirmed, so this span names the trigger.
         let plan_span = |trigger: &TriggerId| tracing::error_span!("plan", avs = %ctx.service.avs, ?trigger);
         loop {
+            ctx.refresh_head().await;
             let local = LocalState {
                 node: ctx.identity.node,
                 leads: ctx.leads(),

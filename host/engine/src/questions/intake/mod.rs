@@ -58,8 +58,13 @@ pub(crate) async fn run(sources: TriggerSources) {
     let mut reorgs = reorgs.subscribe();
     let mut events = Events::new(queue, None, ctx.timeouts.backoff());
     let mut timers = Timers::new(timers, &ctx.timeouts);
+    let mut last_term = None;
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
+        if last_term.replace(term) != Some(term) {
+            // An idle follower's head may be too old for a timer's task.
+            ctx.refresh_head().await;
+        }
         events.lead(ctx, health, &backlog, term);
         if reorgs.has_changed().unwrap_or_default() {
             reorgs.mark_unchanged();
