@@ -24,6 +24,8 @@ pub struct Network {
     pub name: &'static str,
     pub chain_ids: &'static [u64],
     pub registries: Registries,
+    /// The time between two blocks, in milliseconds. It stands in for a measurement.
+    pub block_ms: Option<u64>,
     pub min_gas_price: u64,
     pub max_tip: u64,
     pub data_fee: u64,
@@ -37,6 +39,7 @@ pub const OTHER: Network = Network {
     name: "any other",
     chain_ids: &[],
     registries: Registries::Own,
+    block_ms: None,
     min_gas_price: 5 * GWEI,
     max_tip: 2 * GWEI,
     data_fee: 0,
@@ -45,16 +48,19 @@ pub const OTHER: Network = Network {
     max_coins_per_day: 1,
 };
 
+const ETHEREUM: Network = Network { block_ms: Some(12_000), ..OTHER };
+
 const OP_STACK: Network =
     Network { min_gas_price: GWEI / 10, max_tip: GWEI / 20, data_fee: 1000 * GWEI, data_fee_per_byte: GWEI, ..OTHER };
 
 pub const NETWORKS: [Network; 7] = [
-    Network { name: "Ethereum, Sepolia", chain_ids: &[1, 11_155_111], registries: Registries::All, ..OTHER },
-    Network { name: "Hoodi", chain_ids: &[560_048], registries: Registries::CoreOnly, ..OTHER },
+    Network { name: "Ethereum, Sepolia", chain_ids: &[1, 11_155_111], registries: Registries::All, ..ETHEREUM },
+    Network { name: "Hoodi", chain_ids: &[560_048], registries: Registries::CoreOnly, ..ETHEREUM },
     Network {
         name: "Base, Base Sepolia",
         chain_ids: &[8453, 84_532],
         registries: Registries::VerifiersOnly,
+        block_ms: Some(200),
         ..OP_STACK
     },
     Network { name: "OP Mainnet, OP Sepolia", chain_ids: &[10, 11_155_420], ..OP_STACK },

@@ -49,6 +49,7 @@
 //! - [`transactions`]: sends an operator's or a team's transactions, or formats them for a wallet.
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
 //! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
+//! - [`block_time`]: how long a count of blocks lasts on a chain, and which counts are too short.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
 //! - [`releases`]: finds members that are too old for a feature. [`replies`]: chooses among the replies of members.
 //!
@@ -64,6 +65,7 @@
 mod applications;
 pub mod authority;
 pub mod authorize;
+pub mod block_time;
 mod channel;
 pub mod check;
 pub mod config;

@@ -138,7 +138,7 @@ pub(super) fn receipt(tx: B256, reply: RpcReceipt) -> Result<Option<Receipt>, Er
     if reply.transaction_hash != tx {
         return Err(Error::malformed("the receipt is for another transaction"));
     }
-    // A preconfirmation, such as one of Base's flashblocks, has a block hash of zero.
+    // A rollup's preconfirmation has a block hash of zero.
     let (Some(number), Some(hash)) = (reply.block_number, reply.block_hash.filter(|hash| !hash.is_zero())) else {
         return Ok(None);
     };

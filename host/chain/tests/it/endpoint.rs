@@ -130,7 +130,11 @@ async fn a_rollups_receipts_parse_and_their_fee_includes_the_charge_for_data_on_
     receipt["blockHash"] = json!(B256::ZERO);
     let preconfirmed =
         move |method: &str, _: &Value| (method == "eth_getTransactionReceipt").then(|| Reply::Result(receipt.clone()));
-    assert_eq!(chain(idle(), preconfirmed).await.receipt(B256::ZERO).await, Ok(None), "a flashblock is not a block");
+    assert_eq!(
+        chain(idle(), preconfirmed).await.receipt(B256::ZERO).await,
+        Ok(None),
+        "a preconfirmation is not a block"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
 
 use super::Span;
+use crate::block_time::BlockTime;
 
 /// `[avs.cluster]`: the settings of a new cluster. The bootstrap node reads this section during `eigenshift run --bootstrap`; the
 /// other members receive the settings from it. `eigenshift cluster set` changes them later.
@@ -68,7 +69,7 @@ pub struct ClusterConfig {
     /// Example: `reference-lag = 2`
     reference_lag: Option<u64>,
     /// How many blocks a new aggregator waits for its predecessor's transaction before it sends its own, at most 10000.
-    /// Default: `5`.
+    /// Default: `5`; on a faster chain, the blocks of ten seconds, such as `50` on Base.
     /// Example: `reassign-grace = 10`
     reassign_grace: Option<u64>,
     /// When the rotating role (see `rotation-mode`) passes to the next operator: `after-task`, `every` (after `rotation-every` tasks),
@@ -268,6 +269,14 @@ impl ClusterConfig {
         self.publisher_threshold.unwrap_or(1)
     }
 
+    /// Chooses the counts of blocks that the section omits. A slow chain, or one without a block time, keeps the ledger's defaults.
+    #[must_use]
+    pub fn for_chain(mut self, block_time: Option<BlockTime>) -> Self {
+        let default = Settings::new(Address::ZERO).reassign_grace;
+        self.reassign_grace = self.reassign_grace.or(block_time.map(|time| time.reassign_grace().max(default)));
+        self
+    }
+
     /// Returns the settings for a new cluster.
     pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, ClusterError> {
         let deadline = self.deadline();
@@ -326,6 +335,18 @@ mod tests {
     fn an_empty_section_gives_the_settings_that_embedders_get() {
         let registry = Registry::from(Address::repeat_byte(1));
         assert_eq!(ClusterConfig::default().settings(registry, Curve::default()), Ok(Settings::recommended(registry)));
+    }
+
+    #[test]
+    fn a_fast_chain_raises_the_default_grace_but_not_a_configured_one() {
+        for (text, block_ms, grace) in
+            [("", 0, 5), ("", 12_000, 5), ("", 2_000, 5), ("", 200, 50), ("reassign-grace = 5", 200, 5)]
+        {
+            let config: ClusterConfig = eigenshift_config::toml::from_str(text).unwrap();
+            let config = config.for_chain(BlockTime::from_ms(block_ms));
+            let settings = config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap();
+            assert_eq!(settings.reassign_grace, grace, "{text} at {block_ms} ms");
+        }
     }
 
     #[test]

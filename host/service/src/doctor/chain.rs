@@ -1,13 +1,16 @@
-//! Checks an AVS's chain: its endpoints, the operator's registration and stake, and the sender.
+//! Checks an AVS's chain: its endpoints, the counts of its blocks, the operator's registration and stake, and the sender.
 
 use eigenshift_chain::Chain;
+use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, Amount};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use super::finding::Report;
 use super::machine::check_clock;
 use crate::ServiceError;
+use crate::block_time::{BlockTime, ShortCount};
 use crate::operator::Operator;
+use crate::run::AvsFiles;
 
 pub(super) async fn check_endpoints(operator: &Operator, report: &mut Report) {
     let Operator { env, avs, chain, .. } = operator;
@@ -32,6 +35,24 @@ pub(super) async fn check_endpoints(operator: &Operator, report: &mut Report) {
     if let Some(start) = start_block.filter(|start| *start > head.block.number) {
         report
             .add(&label("start-block"), Note(format!("events create no tasks until the chain reaches block {start}")));
+    }
+}
+
+/// Warns of each count of blocks that is too short for the chain. `settings` is `None` if the cluster's settings are unknown.
+pub(super) async fn check_block_counts(
+    operator: &Operator,
+    files: &AvsFiles,
+    settings: Option<&Settings>,
+    time: BlockTime,
+    report: &mut Report,
+) {
+    let label = format!("{} blocks", operator.avs.id);
+    let counts = settings.map(|settings| time.short_counts(settings.reassign_grace, settings.expiry));
+    for ShortCount { problem, setting } in counts.unwrap_or_default() {
+        report.add(&label, Warning(format!("{problem}: run `eigenshift cluster set {setting}`")));
+    }
+    for warning in time.manifest_warnings(&operator.chain, operator.avs.service_manager, &files.bundle).await {
+        report.add(&label, Warning(format!("tell the AVS's team that {warning}")));
     }
 }
 

@@ -11,6 +11,7 @@ use eigenshift_types::{Address, B256, BlockRef, Registry};
 
 use super::finding::Finding::{self, Note, Passed, Warning};
 use super::finding::Report;
+use crate::block_time::BlockTime;
 use crate::operator::Operator;
 
 /// Every supported endpoint serves the logs of this many blocks in one request.
@@ -48,10 +49,18 @@ pub(super) async fn check_retention(chain: &dyn Chain, newest: Header, deadline_
     // No event matches. `logs` fails instead of returning nothing if the endpoint has pruned the range.
     let logs = chain.logs(&LogFilter { address: Address::ZERO, topics0: vec![B256::ZERO], from, to }).await;
     let state = has_state(chain, oldest.hash).await;
-    describe(from, logs.map(drop), state, key).into()
+    let block_time = BlockTime::read(chain).await;
+    describe(from, logs.map(drop), state, key, block_time).into()
 }
 
-fn describe(block: u64, logs: Result<(), Error>, state: Result<bool, Error>, key: &str) -> [Finding; 2] {
+fn describe(
+    block: u64,
+    logs: Result<(), Error>,
+    state: Result<bool, Error>,
+    key: &str,
+    block_time: Option<BlockTime>,
+) -> [Finding; 2] {
+    let kept = block_time.map_or_else(String::new, |time| format!(": {}", time.full_node_history()));
     let logs = match logs {
         Ok(()) => Passed(format!("the endpoint has the logs of block {block}, the oldest within the deadline")),
         Err(error) => Warning(format!(
@@ -63,7 +72,7 @@ fn describe(block: u64, logs: Result<(), Error>, state: Result<bool, Error>, key
         Ok(true) => Passed(format!("the endpoint has the state of block {block}")),
         Ok(false) => Note(format!(
             "the state of block {block} is pruned, and the node does not need it. If the plugin calls contracts at a \
-             question's block, add an archive endpoint to {key}, or old questions get no answer"
+             question's block, add an archive endpoint to {key}, or old questions get no answer{kept}"
         )),
         Err(error) => Warning(format!("cannot probe the state of block {block}: {error}")),
     };
@@ -125,8 +134,9 @@ mod tests {
 
     #[test]
     fn pruned_state_is_a_note_and_pruned_logs_are_a_warning() {
-        assert!(matches!(describe(5, Ok(()), Ok(true), "`rpc`"), [Passed(_), Passed(_)]));
+        assert!(matches!(describe(5, Ok(()), Ok(true), "`rpc`", None), [Passed(_), Passed(_)]));
         let pruned = Error::Unavailable("pruned".to_owned());
-        assert!(matches!(describe(5, Err(pruned), Ok(false), "`rpc`"), [Warning(_), Note(_)]));
+        let findings = describe(5, Err(pruned), Ok(false), "`rpc`", BlockTime::of_network(8453));
+        assert!(matches!(findings, [Warning(_), Note(note)] if note.contains("26 seconds")));
     }
 }

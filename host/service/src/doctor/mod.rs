@@ -34,6 +34,7 @@ use futures::future::join_all;
 
 use self::finding::Finding::{self, Failed, Note, Passed, Warning};
 pub use self::finding::Report;
+use crate::block_time::BlockTime;
 use crate::check::{self, NewHost};
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 use crate::operator::{Operator, sorted};
@@ -178,10 +179,15 @@ async fn check_avs(
             }
             let cluster_quorums = settings.map(|settings| settings.quorums.numbers.as_slice()).unwrap_or_default();
             chain::check_registration(&operator, cluster_quorums, report).await;
-            let configured = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
+            let block_time = BlockTime::read(&operator.chain).await;
+            let configured = avs.cluster.clone().map(|cluster| cluster.for_chain(block_time));
+            let configured = configured.and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
             let settings = settings.or(configured.as_ref());
             let deadline_ms = reported_deadline_ms.or_else(|| Some(avs.cluster.as_ref()?.deadline().millis(settings?)));
             let deadline_ms = deadline_ms.filter(|ms| *ms > 0).unwrap_or(DEFAULT_DEADLINE_MS);
+            if let Some(time) = block_time {
+                chain::check_block_counts(&operator, &files, settings, time, report).await;
+            }
             history::check(&operator, settings, deadline_ms, report).await;
             sources::check(&operator, &files, deadline_ms, report).await;
             let findings = scheme::check(&operator, settings).await;

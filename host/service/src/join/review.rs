@@ -10,14 +10,16 @@ use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::settings::{ContractTerms, Terms};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
+use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_plugin::egress::{Host, Pattern, Policy, Rule, Target, filter};
-use eigenshift_plugin::{Manifest, files};
+use eigenshift_plugin::{Import, Manifest, files};
 use eigenshift_release::descriptor::{Descriptor, printable};
 use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Source, SourceError, Unavailable};
 use eigenshift_types::{Address, AvsId, B256, Bundle, ClusterId};
 use tokio::task::block_in_place;
 
 use super::error::{JoinError, one_line};
+use crate::block_time::BlockTime;
 use crate::check::{NewHost, limit_warnings};
 use crate::config::AvsConfig;
 use crate::config::provided::{self, AddressException};
@@ -52,7 +54,8 @@ pub struct Review {
     pub cluster: Option<(ClusterId, B256)>,
     /// The cluster's terms, which the node pins: as a member reports them, or those of the new cluster.
     pub terms: Option<Terms>,
-    /// The limits that the version to install cannot reach, and the terms that the node will not follow.
+    /// The limits that the version to install cannot reach, the terms that the node will not follow, and the endpoints that keep too
+    /// little state.
     pub warnings: Vec<String>,
 }
 
@@ -104,9 +107,14 @@ pub async fn review(
             return Err(JoinError::ClusterExists(avs.id.clone()).into());
         }
         review.warnings = limit_warnings(&review.bundle, Some(avs), None);
-        let settings = avs.cluster.clone().unwrap_or_default().settings(avs.registry(), avs.curve);
-        review.terms = settings.ok().as_ref().map(Terms::from);
+        let cluster = avs.cluster.clone().unwrap_or_default();
+        let deadline = cluster.deadline();
+        let settings = cluster.settings(avs.registry(), avs.curve).ok();
+        review.terms = settings.as_ref().map(Terms::from);
         review.warnings.extend(review.terms.as_ref().and_then(|terms| contract.warning(&terms.quorums)));
+        let deadline_ms = settings.map(|settings| deadline.millis(&settings));
+        let pruned = pruned_states(env, avs, &review.manifest, deadline_ms).await;
+        review.warnings.extend(pruned);
         return Ok(review);
     }
     let (url, status) = reply?;
@@ -138,7 +146,37 @@ pub async fn review(
     review.warnings = limit_warnings(&review.bundle, Some(avs), Some(&status));
     review.terms = status.settings.as_ref().map(Terms::from);
     review.warnings.extend(review.terms.as_ref().and_then(|terms| new_member_warning(terms, &contract)));
+    let pruned = pruned_states(env, avs, &review.manifest, status.questions.deadline_ms).await;
+    review.warnings.extend(pruned);
     Ok(review)
+}
+
+/// Warns of each chain whose endpoints prune, before a question's deadline, the state that the plugin may read.
+async fn pruned_states(env: &Env, avs: &AvsConfig, manifest: &Manifest, deadline_ms: Option<u64>) -> Vec<String> {
+    let deadline_ms = deadline_ms.filter(|ms| *ms > 0).unwrap_or(DEFAULT_DEADLINE_MS);
+    let mut chains = Vec::new();
+    if manifest.imports.contains(&Import::Chain) {
+        chains.push((&avs.rpc, avs.chain_id, "--rpc", deadline_ms));
+    }
+    for declared in &manifest.chains {
+        let Some(configured) = avs.chains.iter().find(|configured| configured.id == declared.id) else { continue };
+        let age_ms = deadline_ms.saturating_add(declared.lag.as_secs() * 1000);
+        chains.push((&configured.rpc, declared.id, "--chain-rpc", age_ms));
+    }
+    let mut warnings = Vec::new();
+    for (rpc, id, flag, age_ms) in chains {
+        // `check_contracts` has reported an endpoint that fails.
+        let Ok(chain) = avs.connect(rpc, Some(id), env).await else { continue };
+        let Some(time) = BlockTime::read(&chain).await else { continue };
+        if time.is_pruned_after(&chain, age_ms).await {
+            warnings.push(format!(
+                "the endpoint of chain {id} prunes a question's state before its deadline: {}. Ask the team whether the \
+                 plugin calls contracts at a question's block; if so, add an archive endpoint to {flag}",
+                time.full_node_history()
+            ));
+        }
+    }
+    warnings
 }
 
 /// Says why a new member does not sign under the cluster's terms as they are.

@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 
 use super::files::AvsFiles;
 use super::{secrets, start_block};
+use crate::block_time::BlockTime;
 use crate::config::{self, AvsConfig, has_run, provided};
 use crate::operator::{Operator, log_progress, sorted};
 use crate::{ServiceError, source_chains};
@@ -132,7 +133,8 @@ async fn avs_options(
             check_no_cluster(avs, env).await?;
             check_registry(source.as_ref().unwrap_or(&chain), avs).await?;
         }
-        let cluster = avs.cluster.clone().unwrap_or_default();
+        let block_time = if has_run { None } else { BlockTime::read(&chain).await };
+        let cluster = avs.cluster.clone().unwrap_or_default().for_chain(block_time);
         let configured_start = cluster.start_block;
         let deadline = cluster.deadline();
         let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
@@ -196,7 +198,8 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
     setup.min_threshold = avs.cluster.as_ref().and_then(|cluster| cluster.lowest_threshold());
-    setup.cluster_settings = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
+    let successor = avs.cluster.clone().map(|cluster| cluster.for_chain(BlockTime::of_network(avs.chain_id)));
+    setup.cluster_settings = successor.and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
