@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eigenshift_release::{Client, Source};
+use eigenshift_service::block_time::BlockTime;
 use eigenshift_team::launch::{self, Launched};
 use eigenshift_team::{Delivered, Delivery, Team, TeamError};
 use eigenshift_types::Service;
@@ -74,6 +75,11 @@ async fn publish(
     block_in_place(|| release.verify_threshold(&launched.service, &file.publishers, file.publisher_threshold))?;
     if release.publication.sequence != 0 {
         logs::warn("the release's sequence is not 0: any member can keep it, and bring this version back later");
+    }
+    if let Some(time) = BlockTime::read(&team.chain).await {
+        for warning in time.manifest_warnings(&team.chain, launched.service.service_manager, &release.bundle).await {
+            logs::warn(&warning);
+        }
     }
     if is_dry_run {
         say("The release is valid. This was a dry run: nothing was pushed or written.");

@@ -1,9 +1,11 @@
 //! Checks a launch file against the chains, and derives the missing transactions.
 //!
 //! `state` reads a snapshot, from which `plan`, `admission` and `terms` derive the steps. `outcome` simulates them, and checks the result.
-//! `factory` and `constructor` prepare deployments, and `descriptor` writes the descriptor.
+//! `factory` and `constructor` prepare deployments, and `descriptor` writes the descriptor. `blocks` compares the cluster's
+//! settings with the chain's block time.
 
 mod admission;
+mod blocks;
 mod constructor;
 mod descriptor;
 mod factory;
@@ -15,6 +17,7 @@ mod terms;
 use eigenshift_artifact::Artifact;
 use eigenshift_chain::networks::{Network, Registries};
 use eigenshift_chain::{Chain, Error, EthereumChain};
+use eigenshift_service::block_time::BlockTime;
 use eigenshift_service::margin::{Forecast, Gap};
 use eigenshift_types::{Address, Service};
 use serde_json::json;
@@ -73,7 +76,12 @@ pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamErro
     if let Some(contract) = &state.contract {
         // A team may renounce its ownership later.
         let is_new = !contract.exists() || lock.service_manager != Some(contract.address);
-        check_contract(team, &steps, contract.address, state.checker.address, is_new).await?;
+        let cluster = check_contract(team, &steps, contract.address, state.checker.address, is_new).await?;
+        if let Some(time) = BlockTime::read(&team.chain).await {
+            for remark in blocks::remarks(&cluster, time) {
+                (team.progress)(&format!("# {remark}"));
+            }
+        }
     }
     report(team, &state);
     let updated = updated_lock(team, &lock, &state).await?;

@@ -11,6 +11,7 @@ use eigenshift_chain::registry::{self, MAX_OPERATORS};
 use eigenshift_chain::{Chain, Error, EthereumChain, Header};
 use eigenshift_env::files::file_error;
 use eigenshift_ledger::Settings;
+use eigenshift_service::block_time::BlockTime;
 use eigenshift_service::config::ClusterConfig;
 use eigenshift_types::{Address, B256, Quorums, Registry, Stake, TableRegistry};
 
@@ -29,6 +30,8 @@ pub(crate) struct Snapshot<'a> {
     pub team: &'a Team,
     pub head: Header,
     pub source_head: Header,
+    /// Of the AVS's chain.
+    pub block_time: Option<BlockTime>,
     pub checker: Address,
     pub service_manager: Address,
     /// `None` for `operator-registry`.
@@ -87,9 +90,10 @@ impl<'a> Snapshot<'a> {
     pub(crate) async fn take(team: &'a Team, lock: &Lock) -> Result<Self, TeamError> {
         let checker = deployed(&team.chain, lock.checker).await?;
         let service_manager = deployed(&team.chain, lock.service_manager.or(team.file.contract.address)).await?;
+        let block_time = BlockTime::read(&team.chain).await;
         let head = team.chain.head().await?;
         let source_head = team.source.head().await?;
-        let mut snapshot = Self { team, head, source_head, checker, service_manager, set: None };
+        let mut snapshot = Self { team, head, source_head, block_time, checker, service_manager, set: None };
         if let Some(tables) = team.operator_set() {
             let calculator = abi::getOperatorTableCalculatorCall { set: abi_set(&tables) };
             let set = SetContracts {
@@ -135,6 +139,7 @@ impl<'a> Snapshot<'a> {
             .map_err(|error| file_error(path, format_args!("in [cluster], {error}")))?;
         let deadline = config.deadline();
         let settings = config
+            .for_chain(self.block_time)
             .settings(self.registry(), Curve::default())
             .map_err(|error| file_error(path, format_args!("in [cluster], {error}")))?;
         let deadline_ms = deadline.millis(&settings);

@@ -5,6 +5,7 @@ use eigenshift_service::diagnosis::{describe_counts, enumerate};
 use eigenshift_types::{Address, duration};
 use serde::Serialize;
 
+use super::blocks::{block_counts, history};
 use super::facts::{Facts, OperatorFacts, OwnerKind, QuestionFacts, TableFacts};
 use super::schema::SchemaFacts;
 use crate::file::presets::is_standard_calculator;
@@ -20,7 +21,7 @@ const QUESTION_OVERHEAD_BYTES: usize = 9 * 32;
 /// The highest `max-bytes` that a manifest may have under `[observe]`.
 const MAX_OBSERVATION_BYTES: usize = 4096;
 
-const CHANGE_SETTING: &str = "in [cluster], or have the operators run `eigenshift cluster set`";
+pub(super) const CHANGE_SETTING: &str = "in [cluster], or have the operators run `eigenshift cluster set`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -43,7 +44,7 @@ pub struct Finding {
     pub fix: Option<String>,
 }
 
-struct Outcome(Verdict, String, Option<String>);
+pub(super) struct Outcome(Verdict, String, Option<String>);
 
 impl Outcome {
     fn named(self, name: &'static str) -> Finding {
@@ -52,15 +53,15 @@ impl Outcome {
     }
 }
 
-fn ok(text: impl Into<String>) -> Outcome {
+pub(super) fn ok(text: impl Into<String>) -> Outcome {
     Outcome(Verdict::Ok, text.into(), None)
 }
 
-fn unchecked(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+pub(super) fn unchecked(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
     Outcome(Verdict::CheckYourself, text.into(), Some(fix.into()))
 }
 
-fn warning(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+pub(super) fn warning(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
     Outcome(Verdict::Warning, text.into(), Some(fix.into()))
 }
 
@@ -105,6 +106,8 @@ checklist! {
     "thresholds" => thresholds,
     "deadline" => deadline,
     "confirmations" => confirmations,
+    "block-counts" => block_counts,
+    "history" => history,
     "request-size" => request_size,
     "manifest" => manifest,
     "nodes" => nodes,
@@ -122,7 +125,7 @@ fn weights(facts: &Facts) -> Weights {
     registered.map(|operator| (operator.address, operator.weights.clone())).collect()
 }
 
-fn no_settings() -> Outcome {
+pub(super) fn no_settings() -> Outcome {
     unchecked("no member reports the cluster's settings", "see the item `members`")
 }
 
@@ -506,7 +509,10 @@ fn confirmations(facts: &Facts) -> Outcome {
             "operators answer events that a reorg may drop",
             format!("set `confirmations` above the chain's usual reorgs {CHANGE_SETTING}"),
         ),
-        Some(blocks) => ok(format!("operators wait for {blocks} more blocks")),
+        Some(blocks) => {
+            let wait = facts.block_time_ms.map_or_else(String::new, |time| format!(", or {}", time.text_of(blocks)));
+            ok(format!("operators wait for {blocks} more blocks{wait}"))
+        }
     }
 }
 

@@ -84,6 +84,8 @@ fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: O
         quorums: settings.quorums.clone(),
         confirmations: settings.confirmations,
         deadline_ms: status.questions.deadline_ms,
+        expiry: settings.expiry,
+        reassign_grace: settings.reassign_grace,
         max_task_bytes: settings.max_request_bytes,
     };
     Some((settings, Cluster { publishers, members: members.collect() }))

@@ -64,6 +64,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let forecast = Forecast::read(&team.chain, snapshot.service_manager, file.registry_kind, expected).await?;
     Ok(Facts {
         registry_kind: file.registry_kind,
+        block_time_ms: snapshot.block_time,
         unfinished: unfinished(team).await?,
         owner: owner(&snapshot).await?,
         registrar: snapshot.set.map(|set| set.registrar),
@@ -116,6 +117,8 @@ fn planned((settings, deadline_ms): (Settings, u64)) -> ClusterSettings {
         quorums: settings.quorums,
         confirmations: settings.confirmations,
         deadline_ms: (deadline_ms != 0).then_some(deadline_ms),
+        expiry: settings.expiry,
+        reassign_grace: settings.reassign_grace,
         max_task_bytes: settings.max_request_bytes,
     }
 }

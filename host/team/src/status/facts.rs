@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use eigenshift_engine::status::TallyStatus;
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_service::authority::Authority;
+use eigenshift_service::block_time::BlockTime;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
 
@@ -12,6 +14,8 @@ use super::schema::SchemaFacts;
 #[derive(Clone, Debug, Serialize)]
 pub struct Facts {
     pub registry_kind: RegistryKind,
+    /// Of the AVS's chain. `None` if an unknown chain has no steady pace.
+    pub block_time_ms: Option<BlockTime>,
     /// What `team launch` would still do, or why it refuses the launch file.
     pub unfinished: Vec<String>,
     pub owner: Owner,
@@ -144,6 +148,9 @@ pub struct ClusterSettings {
     pub confirmations: Option<u64>,
     /// `None` if a question gets one attempt.
     pub deadline_ms: Option<u64>,
+    pub expiry: Expiry,
+    /// In blocks.
+    pub reassign_grace: u64,
     /// What a task can hold: the question and the observations together.
     pub max_task_bytes: u32,
 }

@@ -1,5 +1,6 @@
 //! The production checklist. [`collect()`] reads the [`Facts`], and [`judge`] is a pure function of them.
 
+mod blocks;
 mod checks;
 mod cluster;
 mod collect;

@@ -1,4 +1,6 @@
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_service::authority::Authority;
+use eigenshift_service::block_time::BlockTime;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 
 use super::Verdict::{CheckYourself, Failure, Warning};
@@ -54,6 +56,7 @@ fn ready() -> Facts {
     };
     Facts {
         registry_kind: RegistryKind::OperatorSet,
+        block_time_ms: None,
         unfinished: Vec::new(),
         owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
         registrar: Some(account(61)),
@@ -95,6 +98,8 @@ fn ready() -> Facts {
             quorums: Quorums { numbers: vec![0], thresholds: vec![67] },
             confirmations: Some(3),
             deadline_ms: Some(DAY * 1000),
+            expiry: Expiry::Ms(60_000),
+            reassign_grace: 5,
             max_task_bytes: 64 * 1024,
         }),
         cluster: Some(Cluster { publishers, members: (0..4).map(member).collect() }),
@@ -219,6 +224,24 @@ const CASES: &[Case] = &[
     (|f| f.contract.response_window_seconds = None, &[("deadline", CheckYourself)]),
     (|f| settings(f).confirmations = Some(0), &[("confirmations", Warning)]),
     (|f| settings(f).confirmations = None, &[]),
+    (|f| f.block_time_ms = BlockTime::from_ms(12_000), &[("history", CheckYourself)]),
+    (|f| f.block_time_ms = BlockTime::from_ms(200), &[("block-counts", Warning), ("history", CheckYourself)]),
+    (
+        |f| {
+            f.block_time_ms = BlockTime::from_ms(200);
+            settings(f).reassign_grace = 50;
+            settings(f).confirmations = None;
+        },
+        &[("history", Warning)],
+    ),
+    (
+        |f| {
+            f.block_time_ms = BlockTime::from_ms(12_000);
+            f.contract.response_window_seconds = Some(600);
+            settings(f).deadline_ms = Some(600_000);
+        },
+        &[],
+    ),
     (|f| f.contract.max_request_bytes = None, &[]),
     (|f| f.contract.max_request_bytes = Some(60 * 1024), &[("request-size", CheckYourself)]),
     (|f| f.contract.max_request_bytes = Some(64 * 1024), &[("request-size", Warning)]),
