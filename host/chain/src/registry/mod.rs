@@ -25,6 +25,7 @@ pub mod stake;
 pub mod stake_enrol;
 mod state;
 pub mod table;
+pub mod transport;
 pub mod verify;
 pub mod waits;
 

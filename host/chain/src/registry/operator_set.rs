@@ -30,6 +30,7 @@ sol! {
     function allocationManager() external view returns (address);
     function keyRegistrar() external view returns (address);
     function getOperatorTableCalculator(OperatorSet set) external view returns (address);
+    function getTableUpdateCadence() external view returns (uint32);
     function getActiveGenerationReservations() external view returns (OperatorSet[]);
     function calculateOperatorTableBytes(OperatorSet set) external view returns (bytes);
 

@@ -295,6 +295,28 @@ async fn a_question_without_an_accepted_table_gets_the_oldest_later_one() {
 }
 
 #[tokio::test]
+async fn tables_that_were_replaced_between_two_polls_are_found() {
+    let avs = Avs::start(1).await;
+    let set = avs.set(1, 1, NEVER_STALE).await;
+    let first = avs.transport(&[set]).await;
+    let second = avs.transport(&[set]).await;
+    let newest = avs.transport(&[set]).await;
+    let chain = avs.world.chain();
+    let head = chain.head().await.unwrap();
+    for (after, expected) in [(0, vec![first, second]), (first, vec![second]), (newest, Vec::new())] {
+        let found = registry::transport::tables_between(chain, &set, after.into(), newest, &head).await.unwrap();
+        assert_eq!(found.iter().map(|table| table.time).collect::<Vec<_>>(), expected);
+    }
+    let without_event = registry::transport::tables_between(chain, &set, 0, newest + 1, &head).await;
+    assert!(matches!(without_event, Err(Error::Unavailable(_))));
+
+    let age = registry::transport::root_age(chain, set.verifier).await.unwrap();
+    assert!(age < u64::from(newest), "the age counts from the newest root");
+    let cadence = registry::transport::cadence(chain, set.registry).await.unwrap();
+    assert_eq!(cadence, None, "a local deployment has no schedule");
+}
+
+#[tokio::test]
 async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
     let avs = Avs::start(4).await;
     let set = avs.set(0, 4, NEVER_STALE).await;

@@ -9,6 +9,7 @@ use eigenshift_aggregation::Operators;
 use eigenshift_bls::Curve;
 use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::table::{self, Table};
+use eigenshift_chain::registry::transport;
 use eigenshift_chain::{Chain, Error, Header, registry};
 use eigenshift_env::Env;
 use eigenshift_ledger::{Rules, Settings};
@@ -91,6 +92,15 @@ struct TableChoice {
     table: Table,
 }
 
+/// What this node has last read about the transport of operator tables.
+#[derive(Default)]
+pub(crate) struct Schedule {
+    /// Reference timestamp of the newest table.
+    pub newest: Option<u32>,
+    /// Seconds between scheduled tables.
+    pub cadence: Option<u32>,
+}
+
 /// Reads operator sets from the chain, and caches them.
 pub(crate) struct OperatorSets {
     chain: Arc<dyn Chain>,
@@ -110,6 +120,7 @@ pub(crate) struct OperatorSets {
     /// Keyed by a question's own table, so that a backlog shares one search.
     choices: Cache<u32, TableChoice, MAX_CACHED>,
     tables: TableStore,
+    pub schedule: Mutex<Schedule>,
     hints: Hints,
     /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Arc<Operators>, MAX_CACHED>,
@@ -133,6 +144,7 @@ impl OperatorSets {
             own_tables: Cache::default(),
             choices: Cache::default(),
             tables,
+            schedule: Mutex::default(),
             by_location: Cache::default(),
             reads: Flights::new(env),
             latest_reply: Mutex::default(),
@@ -298,6 +310,22 @@ impl OperatorSets {
         };
         self.by_location.put(key, Arc::clone(&set));
         Ok(set)
+    }
+
+    /// Reads and stores the operators of a BN254 table.
+    #[eigenshift_env::boxed]
+    pub async fn keep(&self, registry: &TableRegistry, table: &Table) -> Result<(), Error> {
+        let set = self.read_table(registry, table).await?;
+        // A cached set may be stored only under an earlier table with the same root, which is removed sooner.
+        self.tables.write(table, set).await;
+        Ok(())
+    }
+
+    /// Updates the cadence in [`Self::schedule`].
+    pub async fn read_cadence(&self, registry: &TableRegistry) -> Result<(), Error> {
+        let cadence = transport::cadence(self.source.as_ref(), registry.registry).await?;
+        self.schedule.lock().cadence = cadence;
+        Ok(())
     }
 
     pub fn already_decoded(&self, digest: B256) -> Option<Arc<Operators>> {

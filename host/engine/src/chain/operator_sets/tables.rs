@@ -12,8 +12,9 @@ use eigenshift_env::disk::write_if_space;
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, OperatorSet};
 
-/// As many as the waiting questions can refer to. The oldest table is removed first.
-const MAX_TABLES: usize = 32;
+/// Tables stay until one of these bounds is reached, whatever the deadline is: the voters may extend it later.
+const MAX_TABLES: usize = 1024;
+const MAX_TOTAL_BYTES: u64 = 128 << 20;
 const MAX_TABLE_BYTES: u64 = 4 << 20;
 
 /// A directory with one file for each table, named `TIME-ROOT.json`.
@@ -52,7 +53,19 @@ fn read(env: &Env, directory: &Path, root: B256) -> Option<OperatorSet> {
 fn write(env: &Env, directory: &Path, time: u32, root: B256, set: &OperatorSet) -> io::Result<()> {
     env.disk.create_dir_all(directory)?;
     write_if_space(&*env.disk, &directory.join(format!("{time:010}-{root}.json")), &serde_json::to_vec(set)?)?;
-    env.disk.list(directory)?.iter().rev().skip(MAX_TABLES).try_for_each(|path| env.disk.remove(path))
+    prune(env, directory, MAX_TABLES, MAX_TOTAL_BYTES)
+}
+
+/// Removes the oldest tables, until the others are within both bounds.
+fn prune(env: &Env, directory: &Path, max_tables: usize, max_bytes: u64) -> io::Result<()> {
+    let mut bytes = 0_u64;
+    for (newer, path) in env.disk.list(directory)?.iter().rev().enumerate() {
+        bytes = bytes.saturating_add(env.disk.usage(path)?.map_or(0, |usage| usage.len));
+        if newer >= max_tables || bytes > max_bytes {
+            env.disk.remove(path)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -68,12 +81,19 @@ mod tests {
         let block = BlockRef { number: 1, hash: B256::ZERO };
         let damaged = OperatorSet { digest: B256::ZERO, block, quorums: Vec::new(), operators: Vec::new() };
         let set = OperatorSet { digest: damaged.compute_digest(), ..damaged.clone() };
-        let last = u8::try_from(MAX_TABLES).unwrap();
+        let last = 33_u8;
         for time in 0..=last {
             let stored = if time == last { &damaged } else { &set };
             write(&env, folder.path(), time.into(), B256::repeat_byte(time), stored).unwrap();
         }
-        let found = [0, 1, last].map(|time| read(&env, folder.path(), B256::repeat_byte(time)));
-        assert_eq!(found, [None, Some(set), None]);
+        let found = |time: u8| read(&env, folder.path(), B256::repeat_byte(time));
+        assert_eq!([0, last].map(found), [Some(set.clone()), None]);
+
+        prune(&env, folder.path(), last.into(), u64::MAX).unwrap();
+        assert_eq!([0, 1].map(found), [None, Some(set.clone())]);
+
+        let table_bytes = serde_json::to_vec(&set).unwrap().len() as u64;
+        prune(&env, folder.path(), MAX_TABLES, 2 * table_bytes).unwrap();
+        assert_eq!([last - 2, last - 1].map(found), [None, Some(set)]);
     }
 }
