@@ -139,6 +139,25 @@ tests:
               description: "Contact its operator, or check the network between the two nodes."
   - interval: 1m
     input_series:
+      # x is 21 hours late at first. y has no schedule.
+      - series: 'eigenshift_operator_table_age_seconds{avs="x",instance="a"}'
+        values: 680400+60x12
+      - series: 'eigenshift_operator_table_cadence_seconds{avs="x",instance="a"}'
+        values: 604800x12
+      - series: 'eigenshift_operator_table_age_seconds{avs="y",instance="a"}'
+        values: 680400+60x12
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftTablesStopped
+      - eval_time: 11m
+        alertname: EigenShiftTablesStopped
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "The scheduled operator table of x is overdue"
+              description: "Answers stop when the newest table goes stale. `eigenshift doctor` says whether EigenLayer has signed a newer one. If so, run `eigenshift operator update-table`. Otherwise tell the AVS's team, which must ask Eigen Labs."
+  - interval: 1m
+    input_series:
       - series: 'eigenshift_chain_head_age_seconds{avs="x",instance="a"}'
         values: 1 121 181 241
     alert_rule_test:

@@ -149,6 +149,12 @@ groups:
         annotations:
           summary: "The chain of {{ $labels.avs }} has had no new block for two minutes"
           description: Check the endpoint in `rpc`, and add a fallback endpoint.
+      - alert: EigenShiftTablesStopped
+        expr: eigenshift_operator_table_age_seconds > 1.125 * eigenshift_operator_table_cadence_seconds
+        for: 10m
+        annotations:
+          summary: "The scheduled operator table of {{ $labels.avs }} is overdue"
+          description: "Answers stop when the newest table goes stale. `eigenshift doctor` says whether EigenLayer has signed a newer one. If so, run `eigenshift operator update-table`. Otherwise tell the AVS's team, which must ask Eigen Labs."
       - alert: EigenShiftSourceChainWaits
         expr: eigenshift_source_chain_waiting == 1
         for: 5m

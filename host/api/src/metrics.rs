@@ -208,6 +208,14 @@ impl Collector for NodeMetrics {
         let reversions = handles.iter().map(|avs| ([avs_label(avs)], avs.reverted_at()));
         let help = "When this node last began to recover from an old copy of its data, or 0";
         gauge(encoder, "reverted_timestamp_seconds", help, reversions)?;
+        let table_ages = handles
+            .iter()
+            .filter_map(|avs| Some(([avs_label(avs)], now.as_secs().saturating_sub(u64::from(avs.table_time()?)))));
+        let help = "Time since the reference timestamp of the newest operator table";
+        gauge(encoder, "operator_table_age_seconds", help, table_ages)?;
+        let cadences = handles.iter().filter_map(|avs| Some(([avs_label(avs)], u64::from(avs.table_cadence()?))));
+        let help = "Interval between EigenLayer's scheduled operator tables";
+        gauge(encoder, "operator_table_cadence_seconds", help, cadences)?;
         let statuses: Vec<_> = handles.iter().map(|avs| ([avs_label(avs)], avs.status())).collect();
         for (name, help, read) in GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
