@@ -81,6 +81,15 @@ pub enum TeamError {
     /// The table calculator reads another `KeyRegistrar` than the one with which operators register. Its tables would omit them.
     #[error("the calculator {0} belongs to another deployment of EigenLayer: correct `calculator`")]
     CalculatorKeys(Address),
+    /// The calculator is an early version, which hashes operators without EigenLayer's salt. Nodes would refuse its tables.
+    #[error("the calculator {0} is obsolete: delete `calculator`, to use the current one")]
+    ObsoleteCalculator(Address),
+    /// EigenLayer's scheduled transport to the AVS's chain is overdue, and a table of its last one would be stale.
+    #[error(
+        "EigenLayer has transported no operator tables to chain {chain_id} for {hours} hours, so the AVS could not answer: ask Eigen \
+         Labs, and launch when tables arrive again, or choose registry-kind = \"operator-registry\""
+    )]
+    TransportStopped { chain_id: u64, hours: u64 },
     /// Tables would expire before the next one arrives, or stay valid after an operator's stake has stopped being slashable.
     #[error(
         "staleness is {seconds} s: choose at least {min} s, the interval between operator tables, and less than {max} s, the \
@@ -226,7 +235,8 @@ impl TeamError {
             Self::NoCode { .. } => "launch-no-code",
             Self::Strategy(_) => "launch-strategy",
             Self::UnequalShares => "launch-unequal-shares",
-            Self::Calculator(_) | Self::CalculatorKeys(_) => "launch-calculator",
+            Self::Calculator(_) | Self::CalculatorKeys(_) | Self::ObsoleteCalculator(_) => "launch-calculator",
+            Self::TransportStopped { .. } => "launch-transport-stopped",
             Self::Staleness { .. } => "launch-staleness",
             Self::Destination(_) => "launch-destination",
             Self::Verifier { .. } => "launch-verifier",

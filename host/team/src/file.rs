@@ -299,7 +299,7 @@ sender = "0x5555555555555555555555555555555555555555"
             ("[contract]", "[fees]\nmax-tip = \"1 ether\"\n[contract]", "(fees.max-tip): write at most"),
             ("[contract]", "[fees]\nmax-tip = 30\n[contract]", "its unit"),
             ("[contract]", "[fees]\nanswer-gas = 1\n[contract]", "at least 21000"),
-            ("chain-id = 1\n", "chain-id = 11155111\n", "add `calculator`"),
+            ("chain-id = 1\n", "chain-id = 560048\n", "add `calculator`"),
             ("[[operators]]", repeated, "listed twice"),
             ("sender", "stake = 1\nsender", "only operator-registry"),
             ("\"squares\"", "\"launch\"", "rename the launch file"),
@@ -307,6 +307,13 @@ sender = "0x5555555555555555555555555555555555555555"
             let error = parse(&EXAMPLE.replace(old, new)).unwrap_err();
             assert!(error.code() == "launch-file-invalid" && error.to_string().contains(expected), "{new}: {error}");
         }
+    }
+
+    #[test]
+    fn sepolia_defaults_to_the_current_calculator() {
+        let text = EXAMPLE.replace("chain-id = 1\n", "chain-id = 11155111\n").replace("= 8453", "= 84532");
+        let calculator = parse(&text).unwrap().eigenlayer.unwrap().calculator.unwrap();
+        assert_eq!(calculator.to_string(), "0x797d076aB96a5d4104062C15c727447fD8b71eB0");
     }
 
     #[test]

@@ -25,7 +25,7 @@ struct Network {
     destinations: [u64; 2],
     registry: Address,
     verifiers: Schemes,
-    calculators: Option<Schemes>,
+    calculators: Schemes,
 }
 
 const ETHEREUM_CALCULATORS: Schemes = Schemes {
@@ -33,17 +33,16 @@ const ETHEREUM_CALCULATORS: Schemes = Schemes {
     ecdsa: address!("0xA933CB4cbD0C4C208305917f56e0C3f51ad713Fa"),
 };
 
-/// DevKit and Hourglass name different ones, so neither is a default.
-const SEPOLIA_CALCULATORS: [Schemes; 2] = [
-    Schemes {
-        bn254: address!("0xa19E3B00cf4aC46B5e6dc0Bbb0Fb0c86D0D65603"),
-        ecdsa: address!("0xaCB5DE6aa94a1908E6FA577C2ade65065333B450"),
-    },
-    Schemes {
-        bn254: address!("0x797d076aB96a5d4104062C15c727447fD8b71eB0"),
-        ecdsa: address!("0xbcff2Cb40eD4A80e3A9EB095840986F9c8395a38"),
-    },
-];
+/// From Hourglass.
+const SEPOLIA_CALCULATORS: Schemes = Schemes {
+    bn254: address!("0x797d076aB96a5d4104062C15c727447fD8b71eB0"),
+    ecdsa: address!("0xbcff2Cb40eD4A80e3A9EB095840986F9c8395a38"),
+};
+
+/// DevKit still names this one for Sepolia. It predates the salt in the leaves of BN254 tables.
+pub(crate) const OBSOLETE_CALCULATOR: Address = address!("0xa19E3B00cf4aC46B5e6dc0Bbb0Fb0c86D0D65603");
+const DEVKIT_CALCULATORS: Schemes =
+    Schemes { bn254: OBSOLETE_CALCULATOR, ecdsa: address!("0xaCB5DE6aa94a1908E6FA577C2ade65065333B450") };
 
 static NETWORKS: [Network; 2] = [
     Network {
@@ -54,7 +53,7 @@ static NETWORKS: [Network; 2] = [
             bn254: address!("0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"),
             ecdsa: address!("0xd0930ee96D07de4F9d493c259232222e46B6EC25"),
         },
-        calculators: Some(ETHEREUM_CALCULATORS),
+        calculators: ETHEREUM_CALCULATORS,
     },
     Network {
         chain_id: 11_155_111,
@@ -64,7 +63,7 @@ static NETWORKS: [Network; 2] = [
             bn254: address!("0xff58A373c18268F483C1F5cA03Cf885c0C43373a"),
             ecdsa: address!("0xb3Cd1A457dEa9A9A6F6406c6419B1c326670A96F"),
         },
-        calculators: None,
+        calculators: SEPOLIA_CALCULATORS,
     },
 ];
 
@@ -76,12 +75,12 @@ pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: Registr
     let select = |schemes: Schemes| if kind.is_ecdsa() { schemes.ecdsa } else { schemes.bn254 };
     let verifiers = network.destinations.contains(&avs_chain_id).then_some(network.verifiers);
     eigenlayer.registry = eigenlayer.registry.or(Some(network.registry));
-    eigenlayer.calculator = eigenlayer.calculator.or(network.calculators.map(select));
+    eigenlayer.calculator = eigenlayer.calculator.or(Some(select(network.calculators)));
     eigenlayer.verifier = eigenlayer.verifier.or(verifiers.map(select));
 }
 
 /// Whether a calculator is one of Eigen Labs', which add up the shares of all strategies.
 pub(crate) fn is_standard_calculator(calculator: Address) -> bool {
-    let mut all = SEPOLIA_CALCULATORS.into_iter().chain([ETHEREUM_CALCULATORS]);
+    let mut all = [ETHEREUM_CALCULATORS, SEPOLIA_CALCULATORS, DEVKIT_CALCULATORS].into_iter();
     all.any(|schemes| schemes.bn254 == calculator || schemes.ecdsa == calculator)
 }

@@ -72,6 +72,7 @@ pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamErro
     }
     if state.set.as_ref().is_some_and(|set| set.reservation.is_none()) {
         outcome::check_calculator(team, &steps).await?;
+        outcome::check_transport(team).await?;
     }
     if let Some(contract) = &state.contract {
         // A team may renounce its ownership later.

@@ -1,11 +1,13 @@
 //! Checks the state that a launch's steps would leave, before any of them is sent.
 
 use alloy_sol_types::{SolValue, sol};
+use eigenshift_chain::registry::transport;
 use eigenshift_types::{Address, B256};
 use toml::{Table, Value};
 
 use crate::calls as abi;
 use crate::create2::FACTORY;
+use crate::file::presets::OBSOLETE_CALCULATOR;
 use crate::simulation::{Call, ORIGIN, decode, read_contract, run};
 use crate::{LaunchFile, Step, Team, TeamError};
 
@@ -58,12 +60,42 @@ pub(super) async fn check_calculator(team: &Team, steps: &[Step]) -> Result<(), 
     }
     // The set is still empty, so its table cannot prove how the calculator hashes operators.
     if !file.registry_kind.is_ecdsa() && decode::<abi::OPERATOR_INFO_LEAF_SALTCall>(replies.next()) != Some(LEAF_SALT) {
+        if calculator == OBSOLETE_CALCULATOR {
+            return Err(TeamError::ObsoleteCalculator(calculator));
+        }
         (team.progress)(&format!(
             "# warning: the calculator {calculator} lacks EigenLayer's OPERATOR_INFO_LEAF_SALT. If it hashes operators without \
              that salt, as early versions do, nodes will refuse its tables: set `calculator` to a newer one"
         ));
     }
     Ok(())
+}
+
+/// Fails if EigenLayer has stopped transporting tables to the AVS's chain. A local chain has no schedule, and passes.
+pub(super) async fn check_transport(team: &Team) -> Result<(), TeamError> {
+    let Some(eigenlayer) = &team.file.eigenlayer else { return Ok(()) };
+    let Some(cadence) = transport::cadence(&team.source, eigenlayer.registry.unwrap_or_default()).await? else {
+        return Ok(());
+    };
+    let age = transport::root_age(&team.chain, eigenlayer.verifier.unwrap_or_default()).await?;
+    if let Some(warning) = judge_transport(team.file.chain_id, age, cadence, eigenlayer.staleness_seconds())? {
+        (team.progress)(&warning);
+    }
+    Ok(())
+}
+
+/// A delay that the AVS would survive gets only a warning. The durations are in seconds.
+fn judge_transport(chain_id: u64, age: u64, cadence: u32, staleness: u32) -> Result<Option<String>, TeamError> {
+    if !transport::is_overdue(age, cadence) {
+        return Ok(None);
+    }
+    let hours = age / 3600;
+    if age > u64::from(staleness) {
+        return Err(TeamError::TransportStopped { chain_id, hours });
+    }
+    Ok(Some(format!(
+        "# warning: EigenLayer's transport of operator tables to chain {chain_id} is overdue: the last one was {hours} hours ago"
+    )))
 }
 
 /// Checks the team's contract. Returns the descriptor's `[cluster]`.
@@ -153,6 +185,14 @@ mod tests {
     fn completed(keys: &str) -> Result<Table, TeamError> {
         let demands = Demands { quorums: Some(vec![0, 1]), threshold: Some(75), window_seconds: Some(600) };
         cluster(&parse(&format!("{EXAMPLE}[cluster]\n{keys}")).unwrap(), &demands)
+    }
+
+    #[test]
+    fn a_late_transport_gets_a_warning_and_a_stopped_one_is_refused() {
+        let after = |days: u64| judge_transport(1, days * 86_400, 7 * 86_400, 9 * 86_400);
+        assert_eq!(after(7).unwrap(), None);
+        assert!(after(8).unwrap().unwrap().contains("192 hours"));
+        assert_eq!(after(10).unwrap_err().code(), "launch-transport-stopped");
     }
 
     #[test]
