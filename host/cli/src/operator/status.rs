@@ -47,7 +47,9 @@ async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<()
     let weights: Vec<String> = registration_status.weights.iter().map(ToString::to_string).collect();
     say(&format!("weight in the next operator table  {}", weights.join(", ")));
     let Some(table) = &registration_status.table else {
-        say("note: the AVS's chain has no operator table yet; EigenLayer transports one each week");
+        say(
+            "note: the AVS's chain has no operator table yet; EigenLayer transports one after each registration, and on a schedule",
+        );
         say("If yours is late, try `eigenshift operator update-table`.");
         return Ok(());
     };
