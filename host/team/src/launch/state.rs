@@ -41,7 +41,7 @@ pub(super) struct State {
 /// Who can slash.
 #[derive(Clone, Debug)]
 pub(super) enum Slashing {
-    /// Before core 1.9: the AVS's account, and these appointees.
+    /// Before core 1.9, and until a set from then is migrated: the AVS's account, and these appointees.
     Appointees(Vec<Address>),
     /// Only this account. Zero while the set does not exist.
     Exclusive(Address),
@@ -232,15 +232,16 @@ impl SetState {
             reservation = Some(Reservation { calculator, staleness_seconds: config.maxStalenessPeriod });
         }
         let slashing = match try_read(source, allocations, &abi::getSlasherCall { set: set() }, at).await? {
-            Some(slasher) => Slashing::Exclusive(slasher),
-            None => {
+            Some(slasher) if strategies.is_none() || !slasher.is_zero() => Slashing::Exclusive(slasher),
+            // An older set has no slasher until somebody migrates it, which chooses its first appointee, or else the AVS.
+            _ => {
                 let selector = abi::slashOperatorCall::SELECTOR.into();
                 let call = abi::getAppointeesCall { account: avs, target: allocations, selector };
                 Slashing::Appointees(read(source, permissions, &call, at).await?)
             }
         };
         let avs_at = team.chain.head().await?.block.hash;
-        let has_metadata = strategies.is_some() || has_metadata(source, allocations, avs).await?;
+        let has_metadata = strategies.is_some() || has_metadata(source, allocations, avs, &slashing).await?;
         Ok(Self {
             allocations,
             keys,
@@ -263,9 +264,18 @@ impl SetState {
 }
 
 /// `AllocationManager` has no getter for this, but creates no sets for an AVS without metadata, not even none.
-async fn has_metadata(source: &EthereumChain, allocations: Address, avs: Address) -> Result<bool, Error> {
-    let call = abi::createOperatorSetsCall { avs, params: Vec::new() };
-    match source.prepare(&Elsewhere(avs), &TransactionRequest::call(allocations, call.abi_encode()), 0, 0).await {
+async fn has_metadata(
+    source: &EthereumChain,
+    allocations: Address,
+    avs: Address,
+    slashing: &Slashing,
+) -> Result<bool, Error> {
+    // Core 1.9 has deprecated the overload without a slasher.
+    let data = match slashing {
+        Slashing::Appointees(_) => abi::createOperatorSetsCall { avs, params: Vec::new() }.abi_encode(),
+        Slashing::Exclusive(_) => abi::with_slasher::createOperatorSetsCall { avs, params: Vec::new() }.abi_encode(),
+    };
+    match source.prepare(&Elsewhere(avs), &TransactionRequest::call(allocations, data), 0, 0).await {
         // These come after the simulation.
         Ok(_) | Err(Error::Signer(_) | Error::NoFunds { .. } | Error::FeeTooHigh { .. }) => Ok(true),
         // Publishing it twice does no harm.
