@@ -1,6 +1,7 @@
 //! `eigenshift operator` on EigenLayer's own contracts, on a real anvil.
 
 mod delegates;
+mod newer_core;
 
 use std::path::Path;
 use std::time::Duration;

@@ -41,8 +41,7 @@ fn files(world: &World) -> usize {
     std::fs::read_dir(world.folder.path()).unwrap().count()
 }
 
-async fn a_launch_resumes_after_every_transaction(kind: RegistryKind, transactions: usize) {
-    let world = World::start().await;
+async fn a_launch_resumes_after_every_transaction(world: World, kind: RegistryKind, transactions: usize) {
     let text = with_sender(&world, kind).replace("\"none\"", &format!("\"{NOBODY}\""));
     let team = world.team(&text).await.unwrap();
     let steps = launch::missing_steps(&team).await.unwrap();
@@ -63,18 +62,26 @@ async fn a_launch_resumes_after_every_transaction(kind: RegistryKind, transactio
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deploys EigenLayer on a chain of its own"]
 async fn long_a_bn254_set_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::OperatorSet, 13).await;
+    a_launch_resumes_after_every_transaction(World::start().await, RegistryKind::OperatorSet, 13).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ecdsa_set_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::EcdsaOperatorSet, 12).await;
+    a_launch_resumes_after_every_transaction(World::start().await, RegistryKind::EcdsaOperatorSet, 12).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_resumes_after_every_transaction_on_the_newer_core() {
+    let world = World::start().await;
+    world.upgrade().await;
+    // One transaction fewer, because the set is created with its slasher.
+    a_launch_resumes_after_every_transaction(world, RegistryKind::EcdsaOperatorSet, 11).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deploys EigenLayer on a chain of its own"]
 async fn long_an_own_registry_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::OperatorRegistry, 5).await;
+    a_launch_resumes_after_every_transaction(World::start().await, RegistryKind::OperatorRegistry, 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

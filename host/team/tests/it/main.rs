@@ -9,6 +9,7 @@
 
 mod fees;
 mod launch;
+mod newer_core;
 mod operators;
 mod releases;
 mod rewards;

@@ -9,6 +9,7 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error, TransactionRequest, Wallet};
 use eigenshift_team::rewards::{self, Day, Plan, PlanFile, Request, RewardsError, Submitted, Weighting};
 use eigenshift_team::{Delivered, Delivery, Team};
+use eigenshift_testing::chain::newer_core::abi::setOptInForProtocolFeeCall;
 use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::Workspace;
 use eigenshift_types::{Address, RegistryKind, U256, keccak256};
@@ -208,6 +209,33 @@ async fn no_day_is_paid_twice_by_accident() {
     assert_eq!(avs.submit(&overlapping, true).await.unwrap(), MINED);
     assert!(matches!(avs.submit(&plan, false).await.unwrap(), Submitted::Earlier { .. }));
     assert_eq!(avs.paid().await, 3 * amount);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_protocol_fee_of_the_newer_core_is_announced_and_comes_out_of_the_amount() {
+    static PRINTED: Mutex<String> = Mutex::new(String::new());
+    let take_printed = || std::mem::take(&mut *PRINTED.lock().unwrap());
+    let mut avs = Avs::start(RegistryKind::EcdsaOperatorSet).await;
+    avs.team.progress = |text| *PRINTED.lock().unwrap() += text;
+    avs.world.upgrade().await;
+    avs.fund().await;
+    avs.pass(2).await;
+    let plan = avs.plan(0, 0, "100").await;
+    let amount = plan.terms.base_units.0;
+    assert_eq!(avs.submit(&plan, false).await.unwrap(), MINED);
+    assert!(take_printed().contains("protocol fee: none"));
+    assert_eq!(avs.paid().await, amount);
+
+    let owner = avs.team.file.owner;
+    avs.send(avs.world.network.rewards, setOptInForProtocolFeeCall { submitter: owner, isOptedIn: true }).await;
+    let balance = avs.read_token(balanceOfCall { account: owner }).await;
+    let plan = avs.plan(1, 1, "100").await;
+    assert_eq!(avs.submit(&plan, false).await.unwrap(), MINED);
+    assert!(take_printed().contains("deducts 20 %"));
+    assert_eq!(avs.paid().await, amount + amount / 5 * 4);
+    // The event has other amounts than the plan, and must still count as its submission.
+    assert!(matches!(avs.submit(&plan, true).await.unwrap(), Submitted::Earlier { .. }));
+    assert_eq!(avs.read_token(balanceOfCall { account: owner }).await, balance - amount);
 }
 
 #[tokio::test(flavor = "multi_thread")]

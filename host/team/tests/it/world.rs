@@ -14,6 +14,7 @@ use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::network::Network;
 use eigenshift_env::Env;
 use eigenshift_team::{Delivered, Delivery, Team, TeamError, launch};
+use eigenshift_testing::chain::newer_core;
 use eigenshift_testing::nodes::{Anvil, ChainNode, Testbed};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_types::RegistryKind;
@@ -51,6 +52,13 @@ impl World {
         let contracts = eigenshift_testing::chain::eigenlayer();
         let network = Network::deploy(&Deployer::new(&setup, &contracts).await.unwrap()).await.unwrap();
         Self { env, chain, owner, network, folder, eigenlayer, chain_node }
+    }
+
+    /// Upgrades EigenLayer to the stand-ins for version 1.13.
+    pub async fn upgrade(&self) {
+        let owner = self.by(&self.eigenlayer);
+        newer_core::upgrade(&self.chain, &owner, self.network.source.core.allocations, newer_core::ALLOCATIONS).await;
+        newer_core::upgrade(&self.chain, &owner, self.network.rewards, newer_core::REWARDS).await;
     }
 
     pub fn by<'a>(&'a self, wallet: &'a Wallet) -> Setup<'a> {

@@ -2,6 +2,7 @@
 
 pub mod anvil;
 pub mod endpoint;
+pub mod newer_core;
 pub mod questions;
 pub mod safe;
 pub mod stake;
