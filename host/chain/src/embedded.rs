@@ -2,8 +2,8 @@
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use async_trait::async_trait;
-pub use eigenshift_devchain::Options as EmbeddedOptions;
 use eigenshift_devchain::{Blockchain, DevChain, Error as DevChainError, SERVER_ERROR, TIP};
+pub use eigenshift_devchain::{Fork, GasProfile, Landmarks, Options as EmbeddedOptions};
 use eigenshift_env::Env;
 use eigenshift_types::EventLog;
 use serde_json::Value;
@@ -41,6 +41,24 @@ impl EmbeddedChain {
     #[eigenshift_env::boxed]
     pub async fn set_base_fee(&self, base_fee: u64) -> Result<(), Error> {
         self.run(move |blockchain| blockchain.set_base_fee(base_fee)).await
+    }
+
+    /// Sets the fork of all following blocks, and of all reads. A chain starts under [`Fork::Osaka`].
+    #[eigenshift_env::boxed]
+    pub async fn set_fork(&self, fork: Fork) -> Result<(), Error> {
+        self.run(move |blockchain| blockchain.set_fork(fork)).await
+    }
+
+    /// Measures a transaction in the next block under any fork, without sending it.
+    #[eigenshift_env::boxed]
+    pub async fn profile(
+        &self,
+        fork: Fork,
+        from: Address,
+        request: TransactionRequest,
+        landmarks: Landmarks,
+    ) -> Result<GasProfile, Error> {
+        Ok(self.run(move |blockchain| blockchain.profile(fork, from, &request, landmarks)).await??)
     }
 
     /// Drops an account's pending transactions, as a full pool does.

@@ -69,7 +69,7 @@ pub use chain::{
     SignedTransaction, TransactionRequest,
 };
 #[cfg(feature = "embedded")]
-pub use embedded::{EmbeddedChain, EmbeddedOptions};
+pub use embedded::{EmbeddedChain, EmbeddedOptions, Fork, GasProfile, Landmarks};
 pub use error::Error;
 pub use ethereum::{Endpoints, EthereumChain, EthereumOptions, RpcUrl};
 pub use fees::{Bid, Fees, GasPrice};

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 
 use crate::accounts::{Accounts, View};
 use crate::blocks::{Block, Blocks};
-use crate::evm::{self, BASE_FEE, BLOCK_GAS, CALL_GAS};
+use crate::evm::{self, BASE_FEE, CALL_GAS, Fork, Purpose, Rules, TRANSACTION_GAS};
 use crate::pool::{Pool, VerifiedTransaction};
-use crate::{Error, Options, RefusalReason};
+use crate::{Error, GasProfile, Landmarks, Options, RefusalReason};
 
 pub(crate) const MAX_LOGS: usize = 10_000;
 
@@ -51,6 +51,7 @@ struct Executed {
 /// The chain's state. [`DevChain::run`](crate::DevChain::run) gives access to it.
 pub struct Blockchain {
     chain_id: u64,
+    fork: Fork,
     finality_depth: u64,
     start_time: u64,
     history: u64,
@@ -82,7 +83,7 @@ impl Blockchain {
         }
         let genesis = consensus::Header {
             timestamp: options.start_time,
-            gas_limit: BLOCK_GAS,
+            gas_limit: Fork::default().block_gas(),
             base_fee_per_gas: Some(BASE_FEE),
             // Random, so that two chains never share a block hash. Otherwise a node could mistake data that it stored for an earlier chain
             // for data of this one.
@@ -94,6 +95,7 @@ impl Blockchain {
         let (heads, receiver) = watch::channel(header);
         let blockchain = Self {
             chain_id: options.chain_id,
+            fork: Fork::default(),
             finality_depth: options.finality_depth,
             start_time: options.start_time,
             history: options.history.max(MIN_HISTORY),
@@ -140,6 +142,16 @@ impl Blockchain {
     /// Sets the base fee of all following blocks, in wei per gas. It is at least 1.
     pub fn set_base_fee(&mut self, base_fee: u64) {
         self.next_base_fee = base_fee.max(1);
+    }
+
+    /// Sets the fork of all following blocks. Reads follow it too, also at earlier blocks.
+    pub fn set_fork(&mut self, fork: Fork) {
+        self.fork = fork;
+        self.call_cache.clear();
+    }
+
+    const fn rules(&self, purpose: Purpose) -> Rules {
+        Rules { chain_id: self.chain_id, fork: self.fork, purpose }
     }
 
     /// Drops an account's pending transactions.
@@ -224,26 +236,21 @@ impl Blockchain {
         replaced: Option<(Address, Bytecode)>,
     ) -> Result<Bytes, Error> {
         let header = self.header_by_hash(at).ok_or(Error::UnknownBlock(at))?;
-        let block = block_env(header.block.number, header.timestamp, header.parent);
+        let block = block_env(self.fork, header.block.number, header.timestamp, header.parent);
         let view = View { replaced, ..self.view(header.block.number) };
-        Ok(evm::simulate(view, self.chain_id, block, transaction)?.output)
+        Ok(evm::simulate(view, self.rules(Purpose::Read), block, transaction)?.output)
     }
 
     /// Returns the lowest gas limit with which a transaction succeeds, to within 100. It can exceed the gas used, because a call forwards
     /// only part of the remaining gas.
     pub fn estimate_gas(&self, from: Address, request: TransactionRequest) -> Result<u64, Error> {
         let head = self.blocks.head.block;
-        let max_gas = request.gas.unwrap_or(BLOCK_GAS);
+        let max_gas = request.gas.unwrap_or(self.fork.block_gas());
         let gas_used_with = |limit: u64| {
-            let block = block_env(head.number + 1, self.next_timestamp(), head.hash);
-            let transaction = TxEnv::builder()
-                .caller(from)
-                .kind(request.to.map_or(TxKind::Create, TxKind::Call))
-                .data(request.data.clone())
-                .value(request.value)
-                .gas_limit(limit)
-                .build_fill();
-            evm::simulate(self.view(head.number), self.chain_id, block, transaction).map(|done| done.gas)
+            let block = block_env(self.fork, head.number + 1, self.next_timestamp(), head.hash);
+            let transaction = unsigned(from, &request, limit);
+            evm::simulate(self.view(head.number), self.rules(Purpose::Estimate), block, transaction)
+                .map(|done| done.gas)
         };
         let mut too_little = gas_used_with(max_gas)?;
         let mut enough = max_gas;
@@ -258,9 +265,23 @@ impl Blockchain {
         Ok(enough)
     }
 
+    /// Measures a transaction in the next block, as if that block followed `fork`. The transaction has no reservoir for state gas.
+    pub fn profile(
+        &self,
+        fork: Fork,
+        from: Address,
+        request: &TransactionRequest,
+        landmarks: Landmarks,
+    ) -> Result<GasProfile, Error> {
+        let head = self.blocks.head.block;
+        let block = block_env(fork, head.number + 1, self.next_timestamp(), head.hash);
+        let rules = Rules { fork, ..self.rules(Purpose::Estimate) };
+        evm::profile(self.view(head.number), rules, block, unsigned(from, request, TRANSACTION_GAS), landmarks)
+    }
+
     /// Puts a signed transaction (EIP-2718) into the pool, unless it is mined already.
     pub fn receive(&mut self, raw: &[u8]) -> Result<(), Error> {
-        let verified = VerifiedTransaction::decode(raw, self.chain_id)?;
+        let verified = VerifiedTransaction::decode(raw, self.chain_id, self.fork)?;
         if self.receipts.contains_key(&verified.hash) {
             return Ok(());
         }
@@ -297,7 +318,7 @@ impl Blockchain {
             parent_hash: parent.hash,
             number,
             timestamp,
-            gas_limit: BLOCK_GAS,
+            gas_limit: self.fork.block_gas(),
             gas_used: executed.iter().map(|executed| executed.gas_used).sum(),
             base_fee_per_gas: Some(self.next_base_fee),
             mix_hash: randomness(parent.hash),
@@ -305,6 +326,8 @@ impl Blockchain {
             transactions_root,
             receipts_root: keccak256(outcomes),
             state_root: keccak256([parent.hash, transactions_root].concat()),
+            // Clients recognize Amsterdam by this field.
+            block_access_list_hash: (self.fork == Fork::Amsterdam).then_some(transactions_root),
             ..consensus::Header::default()
         };
         let block = BlockRef { number, hash: sealed.hash_slow() };
@@ -376,15 +399,15 @@ impl Blockchain {
     fn execute(&mut self, number: u64, timestamp: u64, parent: B256) -> Vec<Executed> {
         let oldest_kept = (number + 1).saturating_sub(self.history);
         let base_fee = self.next_base_fee;
-        let mut gas = BLOCK_GAS;
+        let mut gas = self.fork.block_gas();
         let mut executed = Vec::new();
         loop {
             let accounts = &self.accounts;
             let Some(transaction) = self.pool.next(|account| accounts.nonce(account, number), gas, base_fee) else {
                 return executed;
             };
-            let block = BlockEnv { basefee: base_fee, ..block_env(number, timestamp, parent) };
-            let run = match evm::transact(self.view(number), self.chain_id, block, transaction.to_env(), true) {
+            let block = BlockEnv { basefee: base_fee, ..block_env(self.fork, number, timestamp, parent) };
+            let run = match evm::transact(self.view(number), self.rules(Purpose::Mine), block, transaction.to_env()) {
                 Ok(run) => run,
                 // For example, the sender has spent the funds since the transaction arrived.
                 Err(error) => {
@@ -414,11 +437,21 @@ fn randomness(parent: B256) -> B256 {
     keccak256([b"randomness".as_slice(), parent.as_slice()].concat())
 }
 
-fn block_env(number: u64, timestamp: u64, parent: B256) -> BlockEnv {
+fn unsigned(from: Address, request: &TransactionRequest, gas_limit: u64) -> TxEnv {
+    TxEnv::builder()
+        .caller(from)
+        .kind(request.to.map_or(TxKind::Create, TxKind::Call))
+        .data(request.data.clone())
+        .value(request.value)
+        .gas_limit(gas_limit)
+        .build_fill()
+}
+
+fn block_env(fork: Fork, number: u64, timestamp: u64, parent: B256) -> BlockEnv {
     BlockEnv {
         number: U256::from(number),
         timestamp: U256::from(timestamp),
-        gas_limit: BLOCK_GAS,
+        gas_limit: fork.block_gas(),
         prevrandao: Some(randomness(parent)),
         ..BlockEnv::default()
     }

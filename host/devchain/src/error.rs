@@ -7,7 +7,6 @@ use alloy::eips::eip2718::Eip2718Error;
 use alloy_primitives::{Address, B256, Bytes};
 use revm::context::result::{EVMError, HaltReason};
 
-use crate::evm::TRANSACTION_GAS;
 use crate::pool::{MAX_NONCE_GAP, MAX_PENDING, MAX_TRANSACTION_BYTES};
 
 /// The JSON-RPC error code with which geth reports a refused request.
@@ -56,8 +55,8 @@ pub enum RefusalReason {
     HighS,
     #[error("cannot recover the sender from the signature")]
     Signature,
-    #[error("the gas limit is above {max}, the cap of a transaction (EIP-7825)", max = TRANSACTION_GAS)]
-    GasLimit,
+    #[error("the gas limit is above {max}, the cap of a transaction (EIP-7825)")]
+    GasLimit { max: u64 },
     #[error("max_fee_per_gas is below the priority fee")]
     FeeTooLow,
     #[error("insufficient funds for gas and value")]

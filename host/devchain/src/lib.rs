@@ -5,17 +5,19 @@
 //! # Layout
 //! - [`DevChain`]: the handle. It owns the chain's thread and the block timer, and serves JSON-RPC.
 //! - [`Blockchain`]: accounts, blocks, mempool and block production, all synchronous.
+//! - [`Fork`]: the gas prices. [`GasProfile`], [`Landmarks`]: what the parts of a transaction cost.
 //! - [`Error`], [`RefusalReason`]: why an operation fails.
 //!
 //! # Guarantees
 //! - The EVM runs on a dedicated thread, so it never blocks the async runtime.
 //! - The state of the last [`Options::history`] blocks is kept.
-//! - Execution, gas, signatures, nonces, fees, receipts, logs and parent hashes follow Ethereum's rules. The fork is Osaka, without the
-//!   precompile for blobs.
+//! - Execution, gas, signatures, nonces, fees, receipts, logs and parent hashes follow Ethereum's rules. The fork is Osaka until
+//!   [`Blockchain::set_fork`] is called, without the precompile for blobs.
 //!
 //! # Differences from a real chain
 //! - The roots in a block's header are plain hashes, not roots of Merkle tries.
 //! - The base fee changes only when [`Blockchain::set_base_fee`] is called.
+//! - Under Amsterdam, state gas and other gas share one limit per block.
 //! - A reorg happens only when [`Blockchain::reorganise`] is called.
 //! - The chain ends with the process.
 
@@ -25,6 +27,7 @@ mod blocks;
 mod error;
 mod evm;
 mod pool;
+mod profile;
 mod rpc;
 
 use std::sync::Arc;
@@ -39,7 +42,8 @@ use tokio::sync::watch;
 
 pub use self::blockchain::Blockchain;
 pub use self::error::{Error, RefusalReason, SERVER_ERROR};
-pub use self::evm::BASE_FEE;
+pub use self::evm::{BASE_FEE, Fork};
+pub use self::profile::{GasProfile, Landmarks};
 
 /// Maximum number of jobs queued for the chain's thread. When the queue is full, callers wait.
 const MAX_QUEUED_JOBS: usize = 256;

@@ -9,8 +9,7 @@ use alloy::eips::eip2718::Decodable2718;
 use alloy_primitives::{Address, B256, Signature};
 use revm::context::TxEnv;
 
-use crate::evm::TRANSACTION_GAS;
-use crate::{Error, RefusalReason};
+use crate::{Error, Fork, RefusalReason};
 
 /// Maximum transaction size, as in geth's pool.
 pub(crate) const MAX_TRANSACTION_BYTES: usize = 128 * 1024;
@@ -32,7 +31,7 @@ pub(crate) struct VerifiedTransaction {
 
 impl VerifiedTransaction {
     /// Decodes a transaction and runs all stateless checks.
-    pub(crate) fn decode(raw: &[u8], chain_id: u64) -> Result<Self, RefusalReason> {
+    pub(crate) fn decode(raw: &[u8], chain_id: u64, fork: Fork) -> Result<Self, RefusalReason> {
         if raw.len() > MAX_TRANSACTION_BYTES {
             return Err(RefusalReason::Oversized);
         }
@@ -52,8 +51,8 @@ impl VerifiedTransaction {
             .signature()
             .recover_address_from_prehash(&signed.signature_hash())
             .map_err(|_| RefusalReason::Signature)?;
-        if body.gas_limit > TRANSACTION_GAS {
-            return Err(RefusalReason::GasLimit);
+        if body.gas_limit > fork.transaction_gas() {
+            return Err(RefusalReason::GasLimit { max: fork.transaction_gas() });
         }
         if body.max_priority_fee_per_gas > body.max_fee_per_gas {
             return Err(RefusalReason::FeeTooLow);

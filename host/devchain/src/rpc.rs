@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::blockchain::{Blockchain, MAX_LOGS};
 use crate::blocks::Block;
-use crate::evm::{BLOCK_GAS, CALL_GAS};
+use crate::evm::CALL_GAS;
 use crate::pool::VerifiedTransaction;
 use crate::{DevChain, Error, SERVER_ERROR, TIP};
 
@@ -340,7 +340,7 @@ impl Blockchain {
         let percentiles: Option<Vec<f64>> = parameter(params, 2)?;
         let count = wanted.to::<u64>().clamp(1, MAX_FEE_HISTORY).min(newest - self.blocks().first() + 1);
         let blocks = (newest + 1 - count..=newest).filter_map(|number| self.blocks().by_number(number));
-        let used = blocks.map(|block| block.sealed.gas_used as f64 / BLOCK_GAS as f64).collect();
+        let used = blocks.map(|block| block.sealed.gas_used as f64 / block.sealed.gas_limit as f64).collect();
         let reward = percentiles.map(|percentiles| vec![vec![TIP; percentiles.len().min(100)]; count as usize]);
         let base_fee = |number: u64| {
             let mined = self.blocks().by_number(number).and_then(|block| block.sealed.base_fee_per_gas);

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Error, SignedTransaction, TransactionRequest};
+use eigenshift_chain::{
+    Chain, EmbeddedChain, EmbeddedOptions, Error, Fork, Landmarks, SignedTransaction, TransactionRequest,
+};
 use eigenshift_env::Env;
 use futures::future::join_all;
 
@@ -300,4 +302,62 @@ async fn a_gas_limit_above_the_cap_of_a_transaction_is_refused() {
         let transaction = chain.prepare(&wallet(1), &request, 0, 0).await.unwrap();
         assert_eq!(chain.send(&transaction).await.is_ok(), is_accepted);
     }
+}
+
+/// Starts a chain that mines each transaction, with contracts that have these codes of at most 32 bytes.
+async fn with_codes<const N: usize>(codes: [&str; N]) -> (EmbeddedChain, [Address; N]) {
+    let env = Env::real();
+    let chain = EmbeddedChain::start(on_demand(), &env).unwrap();
+    chain.set_automine(true).await.unwrap();
+    let owner = wallet(2);
+    let setup = Setup { chain: &chain, env: &env, wallet: &owner, timeout: Duration::from_secs(60) };
+    let mut addresses = [Address::ZERO; N];
+    for (address, code) in addresses.iter_mut().zip(codes) {
+        let artifact = format!(r#"{{"bytecode": "0x7f{code:0<64}5f5260205ff3"}}"#);
+        *address = setup.deploy(&artifact, &[]).await.unwrap();
+    }
+    (chain, addresses)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_profile_shows_what_a_starved_callback_needs_under_each_fork() {
+    // The first emits the event 7, fills a slot, and calls the address in its calldata with 30,000 gas. The second fills a slot.
+    let (chain, [service, consumer]) = with_codes(["60075f5fa160015f555f5f5f5f5f5f35617530f1", "60015f55"]).await;
+    let landmarks = Landmarks { event: B256::with_last_byte(7), consumer, callback_gas: 30_000 };
+    for (fork, slot) in [(Fork::Osaka, 22_100), (Fork::Amsterdam, 110_020)] {
+        let request = TransactionRequest::call(service, consumer.into_word().to_vec());
+        let profile = chain.profile(fork, wallet(1).address(), request, landmarks).await.unwrap();
+        assert_eq!(profile.callback, Some(slot + 5), "{fork:?}");
+        assert!((slot..slot + 4_000).contains(&profile.after_event.unwrap()), "{fork:?}: {profile:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gas_limit_from_before_a_fork_covers_one_new_slot_and_a_new_estimate_covers_more() {
+    let (chain, [one, four]) = with_codes(["60015f55", "60015f55600160015560016002556001600355"]).await;
+    let mut outcomes = Vec::new();
+    for (nonce, (to, estimated_under)) in (0..).zip([(one, Fork::Osaka), (four, Fork::Osaka), (four, Fork::Amsterdam)])
+    {
+        chain.set_fork(estimated_under).await.unwrap();
+        let signed = chain.prepare(&wallet(1), &TransactionRequest::call(to, vec![]), nonce, 0).await.unwrap();
+        chain.set_fork(Fork::Amsterdam).await.unwrap();
+        chain.send(&signed).await.unwrap();
+        outcomes.push(chain.receipt(signed.hash).await.unwrap().unwrap().success);
+    }
+    assert_eq!(outcomes, [true, false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn under_amsterdam_the_code_of_a_contract_may_cost_more_than_the_gas_cap() {
+    let (chain, []) = with_codes([]).await;
+    chain.set_fork(Fork::Amsterdam).await.unwrap();
+    // Returns 24,000 bytes of code.
+    let request = TransactionRequest {
+        data: Bytes::from_static(&[0x61, 0x5d, 0xc0, 0x5f, 0xf3]),
+        ..TransactionRequest::default()
+    };
+    let signed = chain.prepare(&wallet(1), &request, 0, 0).await.unwrap();
+    assert!(signed.fees_and_gas().unwrap().1 > 24_000 * 1_530);
+    chain.send(&signed).await.unwrap();
+    assert!(chain.receipt(signed.hash).await.unwrap().unwrap().success);
 }
