@@ -147,8 +147,9 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @notice The most gas that a new question may request for its callback. Operators pay for it.
+    /// @dev The default fills 45 new storage slots under Amsterdam, at 110,020 gas each.
     function maxCallbackGas() public view virtual returns (uint32) {
-        return 1_000_000;
+        return 5_000_000;
     }
 
     /// @notice The longest encoded request of a new question.

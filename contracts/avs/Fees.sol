@@ -114,8 +114,9 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     uint256 private constant CREDIT_GAS = 2470;
     /// @dev Warm access to a wallet's delegate, and the stipend that its code may use.
     uint256 private constant DELEGATE_GAS = 2400;
-    /// @dev Covers the end of an answer with three new credits, and `AvsBase`'s own margin for the callback.
-    uint256 private constant SETTLEMENT_GAS = 130_000;
+    /// @dev Covers the end of an answer under Amsterdam, and `AvsBase`'s own margin for the callback. The worst case has
+    /// two new credits of 110,020 gas each, and a new account of 183,600 for the payer. Unused gas costs nothing.
+    uint256 private constant SETTLEMENT_GAS = 520_000;
     /// @dev What `refundsAsker` uses outside its measurement, with the transfer.
     uint256 private constant ASK_REFUND_GAS = 12_000;
 

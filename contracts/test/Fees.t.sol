@@ -211,10 +211,16 @@ contract FeesTest is FeesKit {
         _assertEstimateHolds(_answerCall(_ask(PAYER, 1 ether, 500_000)), 1 gwei);
     }
 
+    function test_aCallbackLeavesTheGasOfTwoNewCreditsAndANewAccountUnderAmsterdam() public {
+        bytes memory data = _answerCall(_ask(PAYER, 1 ether, 100_000));
+        vm.assertFalse(_send(SENDER, data, 100_000 + 2 * 110_020 + 183_600 + 100_000));
+        vm.assertTrue(_send(SENDER, data, 1e6));
+    }
+
     /// @dev Bisects like `eth_estimateGas`, and then sends with exactly that limit.
     function _assertEstimateHolds(bytes memory data, uint256 baseFee) private {
         _setPrices(0, 0);
-        uint256 high = 1 << 20;
+        uint256 high = 1 << 21;
         for (uint256 low = 0; low + 1 < high;) {
             uint256 middle = (low + high) / 2;
             try this.simulate(data, middle) {}

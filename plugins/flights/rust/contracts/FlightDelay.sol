@@ -33,6 +33,9 @@ contract FlightDelay is AvsBase {
     /// @notice The verdict does not have one delay for each leg.
     error WrongLegCount(uint256 expected, uint256 given);
 
+    /// @dev Enough for an insurer to fill nine new storage slots under Amsterdam.
+    uint32 private constant CALLBACK_GAS = 1_000_000;
+
     /// @notice The longest delay of each claim. Zero until `isAnswered(id)`.
     mapping(uint32 id => uint32) public worstMinutes;
 
@@ -40,7 +43,7 @@ contract FlightDelay is AvsBase {
 
     /// @param insurer an `IInsurer`, or zero for no callback
     function claim(address insurer, string calldata policy, Leg[] calldata legs) external returns (uint32 id) {
-        return _ask(abi.encode(Claim(insurer, policy, legs)), insurer, maxCallbackGas());
+        return _ask(abi.encode(Claim(insurer, policy, legs)), insurer, CALLBACK_GAS);
     }
 
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
