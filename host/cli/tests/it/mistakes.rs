@@ -120,7 +120,13 @@ fn a_failed_callback_is_reported_with_the_accepted_answer() {
                  [[question]]\nname = 'a'\ncall = 'claim'\nargs = ['$sender', 'P-1', []]\n";
     let folder = project("flights", "plugins/flights/rust/contracts/out/FlightDelay.json", tasks);
     let out = plugin(folder.path(), &["test", "--record"]).success();
-    for part in ["policy \"P-1\"", "accepted    for ", "failed: it has no code on the test chain"] {
+    for part in [
+        "policy \"P-1\"",
+        "accepted    for ",
+        "under Amsterdam: answer ",
+        "_onAnswer",
+        "failed: it has no code on the test chain",
+    ] {
         assert!(out.contains(part), "{part}: {out}");
     }
 }

@@ -3,7 +3,7 @@
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
 //!   `ruint` chooses the version of that crate for a project in Rust. `update` renews its SDK and Solidity library.
 //! - `bindings` generates code from a compiled contract. `library` writes the Solidity library. `contract` deploys
-//!   the project's contract, and asks it the questions of `tasks.toml`.
+//!   the project's contract, and asks it the questions of `tasks.toml`. `gas` has the rules of the launch's chain.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks`, `anchor` and `exchange` read `tasks.toml`, and
 //!   `record` writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
 //!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
@@ -23,6 +23,7 @@ pub(crate) mod contract;
 mod error;
 mod event;
 mod exchange;
+pub(crate) mod gas;
 mod hosts;
 mod inspect;
 mod learned;

@@ -33,6 +33,7 @@ use super::contract::Contract;
 use super::contract::test_chain::TestChain;
 use super::error::AuthorError;
 use super::event::Submission;
+use super::gas::GasRules;
 use super::hosts::RecordedHosts;
 use super::observers;
 use super::project::{Project, ProjectBundle};
@@ -264,6 +265,7 @@ pub struct LoadedVersion {
     pub plugin: Plugin,
     schema: Schema,
     sources: DataSources,
+    gas: GasRules,
     _store_folder: TempDir,
 }
 
@@ -298,7 +300,7 @@ impl LoadedVersion {
         let plugin = plugin.map_err(|error| AuthorError::Refused { path: project.component.clone(), error })?;
         let names = sources.contract.as_deref().map(Contract::request_names).unwrap_or_default();
         let schema = Schema::of(&plugin.descriptor().schema).with_request_names(names);
-        Ok(Self { env: env.clone(), plugin, schema, sources, _store_folder: folder })
+        Ok(Self { env: env.clone(), plugin, schema, sources, gas: GasRules::of(project), _store_folder: folder })
     }
 
     /// Encodes the requests that the file has as field values.
@@ -346,7 +348,7 @@ impl LoadedVersion {
         let (mut runner, chain) = self.begin(&located);
         let chain = Arc::new(chain.with_test_chain(Arc::new(test.chain.clone())));
         let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
-        let asked = Asked { test: &test, abi: contract.abi(), mined: &mined, reader };
+        let asked = Asked { test: &test, abi: contract.abi(), mined: &mined, reader, gas: self.gas };
         let mut responses = runner.answer_question(&asked).await;
         // A step's digest covers a block hash, which changes whenever the contract is compiled differently.
         for item in responses.iter_mut().flatten().filter(|_| has_steps) {

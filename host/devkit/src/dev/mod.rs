@@ -30,6 +30,7 @@ use eigenshift_plugin::Manifest;
 use eigenshift_types::{Bytes, TaskIndex};
 
 use crate::author::contract::Contract;
+use crate::author::gas::GasRules;
 use crate::author::project::{Project, ProjectBundle};
 use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
 use crate::author::{AuthorError, SecretArgs, SourceLocator, log_with};
@@ -203,8 +204,9 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let version = &plugin.manifest.version;
     let operators = args.operators;
     say(&format!("{name} {version} with {operators} operators; Ctrl-C stops"));
+    let fork = GasRules::of(&project).newest();
     let (stage, plugin) = tokio::select! {
-        started = Stage::start(plugin, &tasks, target, source_chains, &args, SourceLocator::of(&project)) => started?,
+        started = Stage::start(plugin, &tasks, target, source_chains, &args, SourceLocator::of(&project), fork) => started?,
         () = &mut stop => return Ok(()),
     };
     let requests =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alloy_sol_types::SolCall;
 use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY};
-use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
+use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Fork, Wallet};
 use eigenshift_engine::{AvsHandle, Publication, Triggered};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
@@ -121,6 +121,7 @@ impl Stage {
         source_chains: SourceChains,
         args: &DevArgs,
         sources: Option<Arc<dyn Sources>>,
+        fork: Fork,
     ) -> Result<(Self, LoadedPlugin), Error> {
         let real = Env::real();
         let clock = Arc::new(DevClock::new(Arc::clone(&real.clock)));
@@ -137,7 +138,7 @@ impl Stage {
         chain.set_automine(true).await?;
         let endpoint = endpoint::serve(&real, chain.clone(), endpoint::PORT, Some(clock)).await?;
         note(&format!("chain {} at http://{endpoint}", chain.chain_id()));
-        let mut cluster = LocalCluster::new(env.clone(), Arc::new(chain))?;
+        let mut cluster = LocalCluster::new(env.clone(), Arc::new(chain.clone()))?;
         for source_chain in source_chains.start(&env, &owner).await? {
             cluster.add_source_chain(Arc::new(source_chain));
         }
@@ -166,6 +167,9 @@ impl Stage {
         note("loading the plugin");
         let plugin = stage.load(plugin).await?;
         stage.start_operators(&owner, operators, target, &plugin, args).await?;
+        // Only now, so that the setup is the same for every project.
+        chain.set_fork(fork).await?;
+        note(&format!("gas prices of {fork:?}"));
         Ok((stage, plugin))
     }
 

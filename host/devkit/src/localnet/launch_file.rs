@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use alloy_primitives::Address;
+use eigenshift_chain::Fork;
 use eigenshift_config::toml::from_str;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
 use toml::{Table, Value};
@@ -12,6 +13,7 @@ use super::{CHAIN_ID, LocalnetError};
 use crate::Error;
 use crate::author::AuthorError;
 use crate::author::bindings::ContractFile;
+use crate::author::gas::GasRules;
 
 const MAX_FILE_BYTES: u64 = 256 * 1024;
 const STAKE: i64 = 100;
@@ -63,6 +65,11 @@ impl LaunchFile {
     /// Returns the text of a key, or an empty one.
     pub(super) fn text(&self, key: &str) -> &str {
         self.0.get(key).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// Returns the newest fork of the file's real chain.
+    pub(super) fn fork(&self) -> Fork {
+        GasRules::from_launch_file(&self.0).newest()
     }
 
     /// Replaces everything that names an account, a chain or a server. `eigenlayer` is the section of a rehearsal.

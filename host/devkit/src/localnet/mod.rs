@@ -124,6 +124,7 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     let id = file.text("id").to_owned();
     let mut network = Network { env, folder: dir.display().to_string(), id, chain, rpc, channel, rehearsal };
 
+    let fork = file.fork();
     let contract = network.launch(file, &operators, &args.project).await?;
     println!("launched {} at {contract}", network.id);
     let mut flags: Vec<&str> = args.join_flags.iter().map(String::as_str).collect();
@@ -142,6 +143,9 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     let page = nodes.first().map(|node| node.url.clone()).unwrap_or_default();
     network.publish(&page, &contract).await?;
     network.play_eigenlayer().await?;
+    // Only now, so that the setup is the same for every project.
+    network.chain.set_fork(fork).await?;
+    println!("gas prices of {fork:?}");
     println!("chain   {}\npage    {page}", network.rpc);
     println!("`source {}/env` sets ETH_RPC_URL, CONTRACT, TEAM_KEY, DESCRIPTOR and CHANNEL.", args.dir);
     println!("The network is ready. Ctrl-C stops it.");

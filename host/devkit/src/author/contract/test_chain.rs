@@ -1,7 +1,8 @@
 //! An embedded chain for one question, with a real operator registry, one operator, and the project's contract.
 //!
 //! Addresses, keys, block numbers, hashes and timestamps are the same in every run. Recorded digests depend on the
-//! addresses and on the question's block and time, so those must never change.
+//! addresses and on the question's block and time, so those must never change. Everything up to the question
+//! therefore runs under Osaka: Amsterdam changes block hashes and log indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,6 +169,17 @@ impl TestChain {
         let word = |number: u8| B256::with_last_byte(number).to_vec();
         // The offsets of the struct and of its list of non-signers come first, and the length of that list last.
         [word(32), word(7 * 32), key, signature, word(0)].concat().into()
+    }
+
+    pub fn operator(&self) -> Address {
+        self.operator.address()
+    }
+
+    /// Returns the contract's `answerGas`, which is the first field of the terms of `Fees`.
+    pub async fn answer_gas(&self) -> Option<u64> {
+        let data: Bytes = keccak256("terms()").into_iter().take(4).collect();
+        let reply = self.chain.call(CONTRACT_ADDRESS, data, self.chain.head().await.ok()?.block.hash).await.ok()?;
+        Some(U256::from_be_slice(reply.get(..32)?).saturating_to())
     }
 
     /// Sends a transaction from the operator's account, with the gas limit that a node would choose.

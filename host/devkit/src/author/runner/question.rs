@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use alloy_json_abi::JsonAbi;
-use eigenshift_chain::Chain;
+use alloy_sol_types::{SolCall, SolEvent};
+use eigenshift_chain::avs_base::{Answered, answerCall};
+use eigenshift_chain::{Chain, Landmarks, TransactionRequest};
 use eigenshift_plugin::ChainReader;
 use eigenshift_types::logic::{
     CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
@@ -14,6 +16,7 @@ use eigenshift_types::{Address, B256, BlockRef, EventLog, keccak256};
 use super::{ANSWER_REFUSED_CODE, Answer, QUESTION_FAILED_CODE, Runner, is_guest_error};
 use crate::author::contract::diagnosis::{Probe, diagnose};
 use crate::author::contract::test_chain::{Mined, TestChain};
+use crate::author::gas::{GasLimits, GasRules};
 use crate::author::transaction::{event_filters, is_selected};
 
 /// The base's event for a consumer that did not get its answer. The consumer is its last topic.
@@ -25,6 +28,7 @@ pub(super) struct Asked<'a> {
     pub abi: &'a JsonAbi,
     pub mined: &'a Mined,
     pub reader: Arc<dyn ChainReader>,
+    pub gas: GasRules,
 }
 
 fn refused(why: impl ToString) -> ProcessError {
@@ -44,6 +48,36 @@ fn none_selected(logs: &[EventLog], abi: &JsonAbi) -> ProcessError {
     ProcessError::Rejected { code: QUESTION_FAILED_CODE.to_owned(), message }
 }
 
+/// Simulates an answer under each fork of the launch's chain. Returns the steps that report its gas.
+async fn measure(asked: &Asked<'_>, request: &TransactionRequest) -> Vec<(&'static str, String)> {
+    let Asked { test, abi, gas, .. } = asked;
+    let question = answerCall::abi_decode(&request.data).ok().map(|call| call.question);
+    let (consumer, callback_gas) =
+        question.map_or((Address::ZERO, 0), |question| (question.consumer, u64::from(question.callbackGas)));
+    let landmarks = Landmarks { event: Answered::SIGNATURE_HASH, consumer, callback_gas };
+    let own_answer_gas = if abi.function("isRefundable").is_some() { test.answer_gas().await } else { None };
+    let limits = GasLimits {
+        callback: test.has_code(consumer).await.then_some(callback_gas),
+        answer: gas.answer_gas.or(own_answer_gas),
+    };
+    let mut steps = Vec::new();
+    for &fork in gas.forks {
+        match test.chain.profile(fork, test.operator(), request.clone(), landmarks).await {
+            Ok(profile) => {
+                steps.push(("gas", limits.describe(fork, &profile)));
+                steps.extend(limits.warnings(fork, &profile).into_iter().map(|warning| ("warning", warning)));
+            }
+            Err(error) => {
+                steps.push((
+                    "warning",
+                    format!("under {fork:?}, the answer fails at the gas cap of a transaction: {error}"),
+                ));
+            }
+        }
+    }
+    steps
+}
+
 impl Runner<'_> {
     pub(super) async fn answer_question(&mut self, asked: &Asked<'_>) -> Result<Vec<Signable>, ProcessError> {
         let Mined { receipt, gas_used, .. } = asked.mined;
@@ -61,7 +95,6 @@ impl Runner<'_> {
             return Err(refused("`is-answered` is true before the answer, so nodes would skip the question"));
         }
         let answered = self.send_answer(asked, &task, &items, block).await?;
-        self.report(asked.test, &answered).await;
         if !self.is_answered(asked, &task, answered.receipt.block).await? {
             return Err(refused("`is-answered` is false after the answer, so nodes would answer again"));
         }
@@ -116,7 +149,14 @@ impl Runner<'_> {
         self.check_transaction(task, &transaction)?;
         let min_gas = self.plugin.manifest().min_gas(task.service.service_manager, &transaction);
         let request = Answer::new(&transaction, items).request;
-        asked.test.answer(&request, min_gas).await.map_err(refused)
+        let measured = measure(asked, &request).await;
+        asked.test.chain.set_fork(asked.gas.oldest()).await.map_err(refused)?;
+        let answered = asked.test.answer(&request, min_gas).await.map_err(refused)?;
+        self.report(asked.test, &answered).await;
+        for (name, outcome) in measured {
+            self.step(name, outcome);
+        }
+        Ok(answered)
     }
 
     /// Signs the responses, and returns the plugin's transaction for their certificates.
