@@ -103,7 +103,11 @@ impl Workspace {
     }
 
     pub async fn with_chain(client: &'static dyn Client, block_interval: Duration) -> Self {
-        let testbed = Testbed::start(client).await;
+        Self::on(Testbed::start(client).await, block_interval).await
+    }
+
+    /// The development accounts must have ether.
+    pub async fn on(testbed: Testbed, block_interval: Duration) -> Self {
         // The chain still makes a block for each transaction. So this takes a second instead of half a minute.
         let said = example::deploy(Path::new(PROGRAM), "devnet", testbed.chain_node.url());
         assert!(said.contains("EUR/USD@ecb"), "{said}");

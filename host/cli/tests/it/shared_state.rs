@@ -1,6 +1,6 @@
 //! Shared state with four node processes, judged by a script that replays the token's logs; and the template in each language.
 
-mod points;
+pub mod points;
 mod templates;
 mod timing;
 

@@ -105,6 +105,7 @@ fn imitate_anvil(address: &str, body: &str) -> Result<String> {
         "anvil_setBalance" => {
             Geth::send(address, json!({ "to": parameters[0], "value": parameters[1] })).and_then(|_| mine(1))?
         }
+        "anvil_getAutomine" => return Ok(json!({ "jsonrpc": "2.0", "id": request["id"], "result": true }).to_string()),
         "anvil_mine" => (0..parameters[0].as_u64().unwrap_or(1)).try_for_each(|_| mine(1))?,
         "evm_increaseTime" => mine(parameters[0].as_u64().unwrap_or(1))?,
         "eth_sendRawTransaction" => {

@@ -8,6 +8,7 @@ mod launch;
 mod next_block;
 mod refunds;
 mod rig;
+mod state;
 
 use std::process::Command;
 use std::time::Duration;

@@ -78,7 +78,9 @@ impl Points {
     pub const WINDOW_SECONDS: u64 = 60;
 
     pub async fn workspace_for_start() -> Workspace {
-        Workspace::with_chain(Anvil::MAINNET_FINALITY, BLOCK_INTERVAL).await
+        let workspace = Workspace::with_chain(Anvil::MAINNET_FINALITY, BLOCK_INTERVAL).await;
+        workspace.chain_node.rpc("evm_setBlockGasLimit", json!([format!("{BLOCK_GAS:#x}")])).unwrap();
+        workspace
     }
 
     pub async fn start(holders: u32, events_per_step: u32) -> Self {
@@ -88,7 +90,6 @@ impl Points {
     /// Starts a cluster that takes one step after the other.
     pub async fn start_at(workspace: Workspace, holders: u32, events_per_step: u32) -> Self {
         let owner = development_wallet().unwrap();
-        workspace.chain_node.rpc("evm_setBlockGasLimit", json!([format!("{BLOCK_GAS:#x}")])).unwrap();
         let deployer = setup(&workspace.chain, &workspace.env, &owner);
         let code = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
         let token = deployer.deploy(&code("testing/support/contracts/out/ScatterToken.json"), &[]).await.unwrap();
@@ -210,6 +211,14 @@ impl Points {
     pub async fn scatter(&mut self, counts: &[u32]) {
         self.scatter_and_pause(counts).await;
         self.workspace().set_mining(true);
+    }
+
+    /// Like [`Self::scatter`], under any gas prices.
+    pub async fn scatter_with_estimate(&mut self, count: u32) {
+        let call = scatterCall { seed: U256::from(self.transfers), count, holders: self.holders };
+        let receipt = self.owner().send(self.token, call.abi_encode()).await.unwrap();
+        self.last_block = receipt.block.number;
+        self.transfers += count;
     }
 
     /// Waits until the root includes all transfers. Mines only the blocks that steps need, so that none becomes final.
