@@ -1,5 +1,7 @@
 //! The development chain as a [`Chain`], for demos and tests. [`eigenshift_devchain`] lists how it differs from a real chain.
 
+use std::time::Duration;
+
 use alloy_primitives::{Address, B256, Bytes, U256};
 use async_trait::async_trait;
 use eigenshift_devchain::{Blockchain, DevChain, Error as DevChainError, SERVER_ERROR, TIP};
@@ -59,6 +61,11 @@ impl EmbeddedChain {
         landmarks: Landmarks,
     ) -> Result<GasProfile, Error> {
         Ok(self.run(move |blockchain| blockchain.profile(fork, from, &request, landmarks)).await??)
+    }
+
+    /// Sets the time between blocks, at least a millisecond. The next block keeps its schedule.
+    pub fn set_block_interval(&self, interval: Duration) -> Result<(), Error> {
+        Ok(self.0.set_block_interval(interval)?)
     }
 
     /// Drops an account's pending transactions, as a full pool does.

@@ -48,6 +48,8 @@ pub use self::profile::{GasProfile, Landmarks};
 /// Maximum number of jobs queued for the chain's thread. When the queue is full, callers wait.
 const MAX_QUEUED_JOBS: usize = 256;
 
+const MIN_BLOCK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// The priority fee that the chain suggests, in wei per gas.
 pub const TIP: u128 = 1_000_000_000;
 
@@ -61,7 +63,7 @@ pub struct Options {
     pub finality_depth: u64,
     /// Accounts that start with a million ether each.
     pub funded: Vec<Address>,
-    /// Timestamp of block 0, in Unix seconds. Later timestamps follow the monotonic clock.
+    /// Timestamp of block 0, in Unix seconds. Later timestamps follow the monotonic clock, so the blocks of one second share one.
     pub start_time: u64,
     /// Number of blocks that are kept with state, logs and receipts; at least 256.
     pub history: u64,
@@ -90,27 +92,31 @@ pub struct DevChain {
     pool: Pool,
     heads: watch::Receiver<Header>,
     base_fee: Arc<AtomicU64>,
+    block_interval: Arc<Mutex<Duration>>,
 }
 
 impl DevChain {
     /// Starts a chain. Must be called within a tokio runtime.
     pub fn start(options: Options, env: &Env) -> Result<Self, Error> {
-        if options.block_interval < Duration::from_millis(1) {
+        if options.block_interval < MIN_BLOCK_INTERVAL {
             return Err(Error::BlockInterval);
         }
         let chain_id = options.chain_id;
-        let interval = options.block_interval;
+        let block_interval = Arc::new(Mutex::new(options.block_interval));
         let pool = env.threads.pool("embedded-chain", 1, MAX_QUEUED_JOBS).map_err(Error::NoThread)?;
         let (blockchain, heads) = Blockchain::new(options, env);
         let base_fee = Arc::clone(&blockchain.head_base_fee);
-        let chain = Self { chain_id, blockchain: Arc::new(Mutex::new(blockchain)), pool, heads, base_fee };
+        let chain =
+            Self { chain_id, blockchain: Arc::new(Mutex::new(blockchain)), pool, heads, base_fee, block_interval };
 
         // A weak reference, so that this timer does not keep the chain alive.
         let weak = Arc::downgrade(&chain.blockchain);
         let pool = chain.pool.clone();
         let clock = Arc::clone(&env.clock);
+        let block_interval = Arc::clone(&chain.block_interval);
         env.spawn(async move {
             loop {
+                let interval = *block_interval.lock();
                 clock.sleep(interval).await;
                 let Some(blockchain) = weak.upgrade() else { return };
                 if pool.run(move || blockchain.lock().mine()).await.is_err() {
@@ -136,6 +142,15 @@ impl DevChain {
     #[must_use]
     pub fn base_fee(&self) -> u64 {
         self.base_fee.load(Ordering::SeqCst)
+    }
+
+    /// Sets the time between blocks. The next block keeps its schedule.
+    pub fn set_block_interval(&self, interval: Duration) -> Result<(), Error> {
+        if interval < MIN_BLOCK_INTERVAL {
+            return Err(Error::BlockInterval);
+        }
+        *self.block_interval.lock() = interval;
+        Ok(())
     }
 
     /// Runs `work` on the chain's thread.

@@ -258,6 +258,22 @@ async fn the_chain_ends_with_its_last_handle() {
     within("the chain's end", async { while heads.changed().await.is_ok() {} }).await;
 }
 
+#[tokio::test]
+async fn blocks_follow_a_new_interval_and_their_timestamps_never_pass_the_clock() {
+    const BLOCKS: u64 = 20;
+    let env = Env::real();
+    let started = env.clock.monotonic();
+    let start_time = on_demand().start_time;
+    let chain = EmbeddedChain::start(on_demand(), &env).unwrap();
+    // The timer has not started yet, because this runtime has one thread.
+    assert!(matches!(chain.set_block_interval(Duration::ZERO), Err(Error::InvalidInput(_))));
+    chain.set_block_interval(Duration::from_millis(5)).unwrap();
+    let mut heads = chain.heads();
+    let head = *within("fast blocks", heads.wait_for(|head| head.block.number >= BLOCKS)).await.unwrap();
+    let elapsed = env.clock.monotonic().saturating_sub(started);
+    assert!(head.timestamp <= start_time + elapsed.as_secs(), "{head:?} after {elapsed:?}");
+}
+
 #[test]
 fn a_block_interval_of_zero_is_refused() {
     let options = EmbeddedOptions { block_interval: Duration::ZERO, ..EmbeddedOptions::default() };
