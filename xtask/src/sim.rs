@@ -45,6 +45,10 @@ pub struct Options {
     /// Add moving fees, spending limits, foreign transactions and pruned endpoints to the other faults
     #[arg(long, conflicts_with_all = ["versions", "scenario", "source_chain"])]
     fees: bool,
+    /// Milliseconds between blocks, for the whole run [default: chosen by the seed]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(200..=12_000))]
+    #[arg(conflicts_with_all = ["changes", "slow", "slow_scenarios", "state", "captured", "planted"])]
+    block_time: Option<u64>,
     /// Run only this seed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -174,6 +178,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     }
     if options.fees {
         run.arg("--fees");
+    }
+    if let Some(milliseconds) = options.block_time {
+        run.arg("--block-time").arg(milliseconds.to_string());
     }
     if has_adversary {
         run.arg("--adversary");

@@ -37,9 +37,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Without a fault for this long before its deadline, a question was answerable. Under the short deadlines of these runs, it
 /// covers the backoff and an attempt.
-const RECOVERY_SECONDS: u64 = 90;
+const RECOVERY_TIME: Duration = Duration::from_secs(90);
 /// How long after its deadline a question's answer may be mined.
-const MAX_LATENESS_SECONDS: u64 = 60;
+const MAX_LATENESS: Duration = Duration::from_secs(60);
 /// Before ledger version 4, an attack may succeed, so it is stopped after this time.
 const OLD_VERSION_ATTACK_TIMEOUT: Duration = Duration::from_secs(90);
 /// An honest operator pays for at most one useless transaction for each question, plus this many.
@@ -116,7 +116,7 @@ impl Checker {
         tokio::spawn(Arc::clone(&checker).keep_asking(dice.clone()));
         tokio::spawn(Arc::clone(&checker).watch());
         let is_unanswered = || checker.record().answers.is_empty().then(String::new);
-        until("a healthy cluster answers tasks", Duration::from_secs(60), is_unanswered).await;
+        until("a healthy cluster answers tasks", cluster.stretch(Duration::from_secs(60)), is_unanswered).await;
         checker
     }
 
@@ -202,7 +202,8 @@ impl Checker {
         let longest = Duration::from_secs(if self.is_attacked() { 15 } else { 50 });
         while !self.is_finishing() {
             self.ask(0, batches::burst(&self.cluster, &dice, 3)).await;
-            sleep(dice.between(Duration::from_secs(3), longest)).await;
+            // A cluster with one open task answers fewer questions on a slower chain.
+            sleep(self.cluster.stretch(dice.between(Duration::from_secs(3), longest))).await;
         }
     }
 
@@ -280,7 +281,7 @@ impl Checker {
                 let latest = self
                     .deadline()
                     .zip(question)
-                    .map(|(deadline, question)| question.time + deadline + MAX_LATENESS_SECONDS);
+                    .map(|(deadline, question)| question.time + deadline + cluster.stretch(MAX_LATENESS).as_secs());
                 if latest.is_some_and(|latest| time > latest) {
                     fail("no question is answered after its deadline", format_args!("{response:?} is"));
                 }
@@ -308,7 +309,7 @@ impl Checker {
     fn was_answerable(&self, question: &Question, end: u64) -> bool {
         question.request.number & (TRAPS | INVALID | URGENT) == 0
             && self.cluster.source.is_none()
-            && self.hindered_until.lock().saturating_add(RECOVERY_SECONDS) <= end
+            && self.hindered_until.lock().saturating_add(self.cluster.stretch(RECOVERY_TIME).as_secs()) <= end
     }
 
     /// Checks that questions are abandoned only for valid reasons.
@@ -359,8 +360,9 @@ impl Checker {
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
         drop(self.next_number.lock().await);
-        sleep(BLOCK_INTERVAL * 3 + self.cluster.source.as_ref().map_or(Duration::ZERO, |source| source.lag * 2)).await;
-        until("each question gets its answer", DRAIN_TIMEOUT, || {
+        let lag = self.cluster.source.as_ref().map_or(Duration::ZERO, |source| source.lag * 2);
+        sleep(self.cluster.stretch(BLOCK_INTERVAL * 3) + lag).await;
+        until("each question gets its answer", self.cluster.stretch(DRAIN_TIMEOUT), || {
             let record = self.record();
             let closed = self.closed.lock().clone();
             let is_accounted = |question: &Question| {
@@ -464,7 +466,7 @@ impl Checker {
         let is_bound = self.cluster.attack.is_some_and(|attack| version >= 4 || attack.is_scripted);
         let answered = async {
             if is_bound {
-                let timeout = ANSWER_TIMEOUT + faults::max_delay(&self.cluster);
+                let timeout = self.cluster.stretch(ANSWER_TIMEOUT) + faults::max_delay(&self.cluster);
                 until("questions keep getting answers", timeout, || (!is_answered()).then(|| self.describe())).await;
             }
             while !is_answered() && start.elapsed() < OLD_VERSION_ATTACK_TIMEOUT {
@@ -481,7 +483,8 @@ impl Checker {
                 self.read(unfinished).inspect(|now| open.retain(|known| now.contains(known)));
                 !open.is_empty()
             };
-            until("every task ends in time", ANSWER_TIMEOUT * 2, || is_open().then(|| self.describe())).await;
+            let timeout = self.cluster.stretch(ANSWER_TIMEOUT * 2);
+            until("every task ends in time", timeout, || is_open().then(|| self.describe())).await;
         }
         held_up
     }

@@ -4,10 +4,11 @@
 //! needs a process of its own; `cargo xtask sim` starts them. The exit code is 0 if no invariant was violated.
 //!
 //! # Layout
-//! - `entropy`: random bytes and time for libraries that ask the operating system.
+//! - `options`: the command line. `entropy`: random bytes and time for libraries that ask the operating system.
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `registry`: the registry of each signature scheme. `logic`: the AVS's logic. `callbacks`: what all test AVSs share.
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
+//! - `pace_change`: a phase of some of `storm`'s seeds, in which the chain has another block time.
 //! - `slow_links`: the last phase of `storm`'s seeds: distant operators, and the bound on the terms of a healthy period.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
@@ -53,7 +54,9 @@ mod neighbour;
 mod notes;
 mod observations;
 mod observer;
+mod options;
 mod outages;
+mod pace_change;
 mod ports;
 mod providers;
 mod publishers;
@@ -93,197 +96,17 @@ use std::time::{Duration, Instant};
 use eigenshift_bls::Scheme;
 use eigenshift_env::sim::{Dice, World};
 use eigenshift_ledger::settings::Mode;
-use eigenshift_types::logic::BatchSettings;
 
 use adversary::scripts;
 use changes::Row;
 use cluster::limits::{FeeSettings, Limits};
 use cluster::{Attack, Cluster, Features, Kind};
+use options::Options;
 use questions::Style;
-use scenarios::{SCENARIOS, Scenario};
 use slow::Plan;
 use truth::Truth;
 
 const NEIGHBOUR_NEEDS_BLS: &str = "two AVSs share a signing key, which only BLS allows";
-
-#[derive(Default)]
-struct Options {
-    seed: u64,
-    nodes: u64,
-    scheme: Scheme,
-    /// Whether answers go on chain in batches.
-    batch: bool,
-    /// Whether questions also come from a second chain.
-    source_chain: bool,
-    /// Whether to add the faults of [`fees::faults`].
-    fees: bool,
-    /// The scenario to run instead of random faults.
-    scenario: Option<(&'static str, Scenario)>,
-    /// Whether to run malicious members instead of random faults.
-    adversary: bool,
-    /// Whether to run bursts of questions and long outages instead of random faults.
-    outages: bool,
-    /// The changes to play instead of random faults.
-    row: Option<Row>,
-    /// The slow calls to play instead of random faults, and the arguments that select them.
-    slow: Option<(String, Plan)>,
-    /// If set, the AVS has shared state.
-    state: Option<state::Plan>,
-    /// If set, a leader overwrites the ledgers. The text is the arguments that select the plan.
-    captured: Option<(String, captured::Plan)>,
-    /// If set, the run is this scenario about lost questions.
-    tally: Option<(&'static str, tally::Case)>,
-    /// The adversary or the outage follows this script.
-    script: Option<&'static str>,
-    /// If set, the run only counts round trips, in this rotation mode.
-    rounds: Option<Mode>,
-    /// If set, the run only measures task latency, in this rotation mode.
-    rotation: Option<Mode>,
-    /// Whether the run only counts messages and bytes.
-    traffic: bool,
-    /// If set, the run publishes correct and faulty versions of the logic, each for this many tasks.
-    versions: Option<usize>,
-    /// Whether the logic uses observations. It always does in every fifth seed, and in the scenarios about observations.
-    observes: bool,
-    /// What is slow about the last operator: its `link`, a link that loses messages (`loss`), or its `disk`.
-    slow_operator: Option<String>,
-    /// Seconds of real time after which a run counts as hung.
-    limit: u64,
-    verbose: bool,
-}
-
-impl Options {
-    /// The start of the command that reproduces the run.
-    fn command(&self, nodes: u64) -> String {
-        let scheme = if self.scheme == Scheme::Ecdsa { " --scheme ecdsa" } else { "" };
-        let batch = if self.batch { " --batch" } else { "" };
-        let source_chain = if self.source_chain { " --source-chain" } else { "" };
-        let fees = if self.fees { " --fees" } else { "" };
-        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme}{batch}{source_chain}{fees} --verbose", self.seed)
-    }
-
-    fn has_tables(&self) -> bool {
-        self.scenario.is_some_and(|(name, _)| name.starts_with(tables::SCENARIO_PREFIX))
-    }
-
-    fn fee_settings(&self) -> FeeSettings {
-        let of_case = self.script.and_then(fee_scenarios::find).map(|case| case.settings);
-        of_case.unwrap_or(FeeSettings { has_faults: self.fees, ..FeeSettings::DEFAULT })
-    }
-
-    fn batch_settings(&self) -> Option<BatchSettings> {
-        let has_batches = self.batch || self.script.is_some_and(|name| name.starts_with(batches::SCENARIO_PREFIX));
-        let of_case = self.script.and_then(batches::find).map(|case| case.settings);
-        of_case.or_else(|| has_batches.then(|| batches::draw(self.seed)))
-    }
-}
-
-fn options() -> Option<Options> {
-    let mut options = Options { nodes: 3, limit: 900, ..Options::default() };
-    let mut scheme = None;
-    let mut has_changes = false;
-    let mut has_slow_calls = false;
-    let mut has_state = false;
-    let mut has_providers = false;
-    let mut is_captured = false;
-    let mut arguments = std::env::args().skip(1);
-    while let Some(argument) = arguments.next() {
-        match argument.as_str() {
-            "--seed" => options.seed = arguments.next()?.parse().ok()?,
-            "--nodes" => options.nodes = arguments.next()?.parse().ok()?,
-            "--scheme" => {
-                scheme = match arguments.next()?.as_str() {
-                    "bls" => Some(Scheme::default()),
-                    "ecdsa" => Some(Scheme::Ecdsa),
-                    _ => return None,
-                };
-            }
-            "--scenario" => {
-                let name = arguments.next()?;
-                if let Some((_, plan)) = slow::scenarios().find(|(known, _)| *known == name) {
-                    options.slow = Some((format!("--scenario {name}"), plan));
-                    continue;
-                }
-                if let Some((_, script)) = captured::SCENARIOS.into_iter().find(|(known, _)| *known == name) {
-                    options.captured = Some((format!("--scenario {name}"), captured::Plan::of(script)));
-                    continue;
-                }
-                options.tally = tally::SCENARIOS.into_iter().find(|(known, _)| *known == name);
-                if options.tally.is_some() {
-                    continue;
-                }
-                if name == state::ATTACK_SCENARIO {
-                    has_state = true;
-                    options.adversary = true;
-                    continue;
-                }
-                if name == state::ENDPOINTS_SCENARIO {
-                    has_providers = true;
-                    continue;
-                }
-                let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
-                let cases = cases.chain(fee_scenarios::CASES.iter().map(|case| case.name));
-                let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name)).chain([changes::UNSTEADY]);
-                options.row = changes::CASES.iter().find(|(known, _)| *known == name).map(|(_, row)| *row);
-                options.script =
-                    scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
-                options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
-                options.script.or(options.scenario.map(|(name, _)| name))?;
-            }
-            "--source-chain" => options.source_chain = true,
-            "--fees" => options.fees = true,
-            "--batch" => options.batch = true,
-            "--adversary" => options.adversary = true,
-            "--changes" => has_changes = true,
-            "--slow" => has_slow_calls = true,
-            "--captured" => is_captured = true,
-            "--state" => has_state = true,
-            "--outages" => options.outages = true,
-            "--rounds" => options.rounds = Some(Mode::Leadership),
-            "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
-            "--rotation" => {
-                let name = arguments.next()?;
-                options.rotation = Some(rotations::MODES.into_iter().find(|(known, _)| *known == name)?.1);
-            }
-            "--traffic" => options.traffic = true,
-            "--versions" => options.versions = Some(125),
-            "--short-versions" => options.versions = Some(40),
-            "--observe" => options.observes = true,
-            "--slow-operator" => options.slow_operator = Some(arguments.next()?),
-            "--limit" => options.limit = arguments.next()?.parse().ok()?,
-            "--verbose" => options.verbose = true,
-            _ => return None,
-        }
-    }
-    options.scheme = if options.has_tables() { Scheme::Ecdsa } else { scheme.unwrap_or_default() };
-    if has_changes {
-        options.row = Some(Row::draw(options.seed, scheme));
-    }
-    if options.script == Some(changes::UNSTEADY) {
-        options.row = Some(changes::unsteady(options.seed));
-    }
-    if has_slow_calls {
-        options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));
-    }
-    if is_captured {
-        let plan = captured::Plan::draw(options.seed, scheme);
-        let scheme = if plan.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
-        options.captured = Some((format!("--captured --scheme {scheme}"), plan));
-    }
-    options.state = has_state.then(|| state::Plan::draw(options.seed, scheme, options.adversary));
-    if has_providers {
-        options.state = Some(state::Plan::with_providers(options.seed, scheme));
-    }
-    let max_nodes = if options.traffic { 1024 } else { 9 };
-    if !(3..=max_nodes).contains(&options.nodes) {
-        return None;
-    }
-    if options.slow.is_some() || options.tally.is_some() || options.traffic {
-        options.scheme = scheme.unwrap_or(Scheme::Ecdsa);
-    }
-    options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
-    Some(options).filter(|options| !(options.source_chain && options.batch))
-}
 
 /// The last line that a seed prints.
 fn last_line(seed: u64, world: &World, summary: &str) -> String {
@@ -352,8 +175,7 @@ async fn attack(options: &Options) -> String {
         None => Attack::draw(&dice, nodes),
     };
     let attack = style.map_or(attack, |style| Attack { style, version: attack.version.max(4), ..attack });
-    let features =
-        Features { observes: false, batch: options.batch_settings(), has_source_chain: options.source_chain, fees };
+    let features = options.features(false);
     let cluster =
         Cluster::start(Kind::Attacked(attack), options.scheme, features, seed, nodes, world.clone(), truth).await;
     tracing::info!("{attack:?}, {:?}", cluster.settings);
@@ -367,7 +189,7 @@ async fn attack(options: &Options) -> String {
     fees::check_daily_limits(&cluster).await;
     let summary = format!("{summary}{}", batches::summary(&cluster).await);
     let version = cluster.settings.ledger_version;
-    last_line(seed, &world, &format!("version {version}, {summary}"))
+    last_line(seed, &world, &format!("version {version}, {:?} blocks, {summary}", cluster.fees.block_interval))
 }
 
 /// Simulates one cluster with changes. Returns what the run prints.
@@ -501,8 +323,7 @@ async fn simulate(options: &Options) -> String {
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
     let observes = options.observes || is_about_observations || (is_storm && options.seed % 5 == 4);
-    let features =
-        Features { observes, batch: options.batch_settings(), has_source_chain: false, fees: options.fee_settings() };
+    let features = options.features(observes);
     let cluster = Cluster::start(kind, options.scheme, features, options.seed, nodes, world.clone(), truth).await;
     if options.rounds.is_some() {
         return rounds::count(&cluster).await;
@@ -519,10 +340,15 @@ async fn simulate(options: &Options) -> String {
     }
     // The faults have their own random generator, so changes to the node's code do not affect them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
+    let mut blocks = format!("{:?} blocks", cluster.fees.block_interval);
+    if let Some((_, Some(later))) = options.pace {
+        Box::pin(pace_change::run(&cluster, later, &Dice::new(options.seed ^ 0x9ace))).await;
+        blocks = format!("{blocks}, then {:?}", later.block_time());
+    }
     let round_trip = Box::pin(slow_links::run(&cluster, &Dice::new(options.seed ^ 0xd157))).await;
     fees::check_daily_limits(&cluster).await;
     let batches = batches::summary(&cluster).await;
-    last_line(options.seed, &world, &format!("{tasks} tasks{batches}, round trips up to {round_trip:?}"))
+    last_line(options.seed, &world, &format!("{tasks} tasks{batches}, {blocks}, round trips up to {round_trip:?}"))
 }
 
 fn main() -> ExitCode {
@@ -530,9 +356,9 @@ fn main() -> ExitCode {
         slow::scenarios().for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
     }
-    let Some(options) = options() else {
+    let Some(options) = options::parse() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow|--state|--captured] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--block-time 200-12000 (ms)] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow|--state|--captured] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

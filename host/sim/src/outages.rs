@@ -35,6 +35,8 @@ pub enum Outage {
     ServiceDown(Service, Duration),
     /// All operators are partitioned from each other. Afterwards, their endpoints temporarily lack the state of that period.
     ClusterDown(Duration),
+    /// Like `ClusterDown`, but the endpoints are down too, and never get the state of that period back.
+    Blackout(Duration),
     /// This many questions on which the logic traps, and one that it rejects as invalid.
     BadQuestions(u32),
     /// One question fails for this long, while others are answered.
@@ -54,7 +56,7 @@ pub enum Outage {
     LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 15] = [
+pub const NAMES: [&str; 16] = [
     "flood",
     "empty-accounts",
     "service-down",
@@ -70,7 +72,11 @@ pub const NAMES: [&str; 15] = [
     "response-window",
     "too-many-waiting",
     LEADER_WITHOUT_STAKE,
+    HOUR_AT_200_MS,
 ];
+
+/// This scenario has the fastest blocks.
+pub const HOUR_AT_200_MS: &str = "hour-down-at-200-ms";
 
 /// This scenario needs seven operators. The others have four.
 pub const LEADER_WITHOUT_STAKE: &str = "leader-without-stake";
@@ -100,6 +106,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         "response-window" => (Attack { deadline: Some(3 * MINUTE), ..usual }, Outage::WindowMissed),
         "too-many-waiting" => (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Overflow),
         LEADER_WITHOUT_STAKE => (Attack::scripted(Policy::Sticky), Outage::LeaderWithoutStake),
+        HOUR_AT_200_MS => (usual, Outage::Blackout(60 * MINUTE)),
         _ => return None,
     };
     Some((cluster, vec![outage]))
@@ -202,6 +209,13 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
                 until("each member asks for an archive endpoint", 2 * MINUTE, silent).await;
             }
             cluster.set_endpoints(Health::Healthy);
+        }
+        Outage::Blackout(length) => {
+            isolate_all(cluster, true);
+            cluster.set_endpoints(Health::Dead);
+            sleep(length).await;
+            cluster.set_endpoints(Health::Pruned);
+            isolate_all(cluster, false);
         }
         Outage::BadQuestions(count) => {
             checker.ask(TRAPS, count).await;
@@ -319,11 +333,11 @@ async fn lose_majority(
         may_lag && (cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2)),
     );
     checker.ask(0, 2).await;
-    sleep(Duration::from_secs(15)).await;
+    sleep(cluster.stretch(Duration::from_secs(15))).await;
     // The next questions are signed, but their answers are not submitted.
     cluster.set_endpoints(Health::NoGas);
     checker.ask(0, 2).await;
-    sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;
+    sleep(cluster.stretch(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) })).await;
     let lost_at = cluster.head().number;
     victims.iter().for_each(|victim| victim.order(Order::Wipe));
     checker.note_loss(victims.iter().map(|victim| victim.number));

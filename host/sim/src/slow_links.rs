@@ -116,7 +116,7 @@ async fn check_healthy_period(cluster: &Arc<Cluster>, network: Network) {
     let newest_term = || cluster.handles().map(|handle| handle.group().health().term).max().unwrap_or_default();
     let first = newest_term();
     note(format_args!("a healthy period begins in term {first}"));
-    let timeout = TASK_TIMEOUT + network.round_trip * ROUND_TRIPS_PER_TASK;
+    let timeout = cluster.stretch(TASK_TIMEOUT) + network.round_trip * ROUND_TRIPS_PER_TASK;
     for _ in 0..HEALTHY_TASKS {
         let key = format!("healthy-{}", cluster.world.age().as_millis());
         storm::finish_somewhere(cluster, &key, "tasks are answered on slow links", timeout).await;

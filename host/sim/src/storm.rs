@@ -159,7 +159,7 @@ pub async fn fault(cluster: &Cluster, dice: &Dice) {
             let blocks = 1 + dice.below(5);
             let health = match dice.below(10) {
                 0 => Health::Dead,
-                1 => Health::Behind(blocks),
+                1 => Health::Behind(cluster.pace().blocks(blocks)),
                 2 => Health::Wrong(blocks),
                 3 => Health::NoGas,
                 4 => Health::OmitsEvents,
@@ -299,6 +299,10 @@ fn unfinished(cluster: &Cluster) -> Option<String> {
     cluster.handles().find_map(|handle| handle.read(open_tasks))
 }
 
+async fn until_idle(cluster: &Cluster) {
+    until("every task ends in time", cluster.stretch(RECOVERY_TIMEOUT), || unfinished(cluster)).await;
+}
+
 /// Injects faults while the operators work, then checks that the cluster recovers. Returns the number of tasks.
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice) -> usize {
     let acknowledged = Acknowledged::default();
@@ -377,8 +381,8 @@ pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u3
     set(true);
     for number in 0..tasks {
         let key = format!("broken-{}-{number}", cluster.world.age().as_millis());
-        finish_somewhere(cluster, &key, "tasks are answered though one operator's links are broken", TASK_TIMEOUT)
-            .await;
+        let timeout = cluster.stretch(TASK_TIMEOUT);
+        finish_somewhere(cluster, &key, "tasks are answered though one operator's links are broken", timeout).await;
     }
     set(false);
 }
@@ -402,24 +406,29 @@ pub async fn recover(cluster: &Cluster) {
     until("everybody recovers", RECOVERY_TIMEOUT, || cluster.problem().filter(|_| may_still_suspend())).await;
     let timeout = RECOVERY_TIMEOUT + if has_suspension() { SUSPENSION } else { Duration::ZERO };
     until("everybody recovers", timeout.saturating_sub(stopped_at.elapsed()), || cluster.problem()).await;
-    until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
+    until_idle(cluster).await;
 }
 
 /// Waits until each task has ended, including those that exist only on chain so far.
 pub async fn finish_all(cluster: &Cluster) {
-    until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
+    until_idle(cluster).await;
     if cluster.submits {
         check_events(cluster).await;
-        until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
+        until_idle(cluster).await;
     }
 }
 
 /// Checks that the recovered cluster answers a new task.
 pub async fn finish_one(cluster: &Arc<Cluster>) {
+    finish_one_named(cluster, "last").await;
+}
+
+/// Like [`finish_one`]. Only a `name` that the run has not used makes a new task.
+pub async fn finish_one_named(cluster: &Arc<Cluster>, name: &str) {
     // Many older tasks would delay the new one until it expires.
     finish_all(cluster).await;
     for attempt in 0..8 {
-        let key = format!("last-{attempt}");
+        let key = format!("{name}-{attempt}");
         let acknowledged = Acknowledged::default();
         request(Arc::clone(cluster), 1, key.clone(), Arc::clone(&acknowledged)).await;
         if !acknowledged.lock().contains_key(&key) {
@@ -530,7 +539,7 @@ pub async fn check_events(cluster: &Cluster) {
         }
         let handle = cluster.operators.iter().find_map(Operator::handle);
         let spacing = handle.and_then(|handle| handle.read(retry_spacing)).unwrap_or_default();
-        if waiting.1.elapsed() >= TASK_TIMEOUT + spacing {
+        if waiting.1.elapsed() >= cluster.stretch(TASK_TIMEOUT) + spacing {
             fail("each event makes a task", format_args!("task {missed} is on chain only"));
         }
         sleep(Duration::from_secs(1)).await;

@@ -60,8 +60,25 @@ fn a_leader_stays_although_round_trips_exceed_its_heartbeat() {
 }
 
 #[test]
-fn an_ecdsa_seed_with_faults_violates_no_invariant() {
-    passes_with_ecdsa(&["--seed", "2"]);
+fn an_ecdsa_seed_with_faults_and_a_change_of_the_block_time_violates_no_invariant() {
+    let (passed, last) = run(&["--scheme", "ecdsa", "--seed", "2"]);
+    assert!(passed && last[0].contains(" 1s blocks, then 200ms,"), "{last:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_an_adversary_and_outages_violate_no_invariant_with_the_slowest_blocks() {
+    for mode in ["--adversary", "--outages"] {
+        let (passed, last) = run(&["--scheme", "ecdsa", "--block-time", "12000", mode]);
+        assert!(passed && last[0].contains(" 12s blocks,"), "{mode}: {last:?}");
+    }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_every_question_of_an_hours_outage_is_answered_with_the_fastest_blocks() {
+    let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "hour-down-at-200-ms"]);
+    assert!(passed && last[0].contains(" 200ms blocks,") && last[0].contains(" 0 given up"), "{last:?}");
 }
 
 #[test]
@@ -759,13 +776,13 @@ fn extra_long_a_seed_with_moving_fees_is_deterministic() {
 #[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_a_false_plan_is_closed_although_the_state_of_its_event_is_pruned() {
-    passes_with(&["--seed", "193", "--nodes", "4", "--fees", "--adversary"]);
+    passes_with(&["--seed", "193", "--nodes", "4", "--fees", "--adversary", "--block-time", "1000"]);
 }
 
 #[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_account_that_becomes_free_does_not_race_the_next_aggregator() {
-    passes_with(&["--seed", "15", "--nodes", "4", "--batch", "--fees", "--outages"]);
+    passes_with(&["--seed", "15", "--nodes", "4", "--batch", "--fees", "--outages", "--block-time", "1000"]);
 }
 
 #[test]

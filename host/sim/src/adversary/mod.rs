@@ -304,7 +304,7 @@ impl Adversary {
             Mishap::Restart => victim.order(Order::Restart),
             Mishap::NewUrls => self.change_urls(victim).await?,
             Mishap::Pause => freeze(cluster, victim.number, hold).await,
-            Mishap::EndpointBehind => victim.endpoint.set_for(Health::Behind(4), hold).await,
+            Mishap::EndpointBehind => victim.endpoint.set_for(Health::Behind(cluster.pace().blocks(4)), hold).await,
             // With this contract's digest, a signature stays valid for a different question that gets the same index after a reorg. So
             // reorgs are only injected if the nodes wait for finality.
             Mishap::Reorganisation if cluster.settings.confirmations.is_none() => {

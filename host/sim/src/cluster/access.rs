@@ -9,7 +9,7 @@ use eigenshift_node::local::setup;
 use eigenshift_types::{BlockRef, Bytes, TaskIndex};
 use tokio::time::sleep;
 
-use super::{Cluster, Operator, until};
+use super::{Cluster, Operator, Pace, until};
 use crate::contract;
 use crate::endpoint::Health;
 use crate::report::untested;
@@ -18,6 +18,15 @@ impl Cluster {
     /// The true head of the AVS's chain, whatever the endpoints show.
     pub fn head(&self) -> BlockRef {
         self.chain.heads().borrow().block
+    }
+
+    pub fn pace(&self) -> Pace {
+        *self.pace.lock()
+    }
+
+    /// [`Pace::stretch`] at the current block time.
+    pub fn stretch(&self, time: Duration) -> Duration {
+        self.pace().stretch(time)
     }
 
     /// Callers must not send concurrently, because their transactions would get the same nonce.

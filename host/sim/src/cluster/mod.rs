@@ -6,6 +6,7 @@ mod chain_threads;
 pub mod limits;
 mod operating;
 mod operator;
+mod pace;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -49,7 +50,9 @@ use crate::truth::Truth;
 pub use attack::{Attack, CustomAvs, Forgery};
 pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
+pub use pace::Pace;
 
+/// The block time, unless the run has a [`Pace`] of its own. In all runs, also the interval at which the judges read the chain.
 pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of an attempt in a run with changes. With shared state, also the response window of a step.
 pub const SHORT_EXPIRY: Duration = Duration::from_secs(30);
@@ -98,10 +101,13 @@ pub struct Features {
     /// Whether questions also come from a second chain. Only for [`Kind::Attacked`].
     pub has_source_chain: bool,
     pub fees: FeeSettings,
+    /// If set, it replaces the block interval of `fees`, and the settings and the judges' deadlines follow it.
+    pub pace: Option<Pace>,
 }
 
 impl Features {
-    pub const NONE: Self = Self { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
+    pub const NONE: Self =
+        Self { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT, pace: None };
 }
 
 impl Kind {
@@ -160,6 +166,7 @@ pub struct Cluster {
     pub fees: FeeSettings,
     /// Draws the limits and the faults of `--fees`, so that they change no other choice of the seed.
     pub fee_dice: Dice,
+    pub pace: Mutex<Pace>,
 }
 
 /// Polls until `holds` returns `None`. If it still reports a problem after `limit`, the run fails with a violation of the invariant `rule`.
@@ -242,7 +249,7 @@ impl Cluster {
     pub async fn start(
         kind: Kind,
         scheme: Scheme,
-        Features { observes, batch, has_source_chain, fees }: Features,
+        Features { observes, batch, has_source_chain, fees, pace }: Features,
         seed: u64,
         nodes: u64,
         world: World,
@@ -250,6 +257,8 @@ impl Cluster {
     ) -> Arc<Self> {
         let dice = Dice::new(seed.wrapping_add(1));
         let fee_dice = Dice::new(seed ^ 0xfee5);
+        let fees = FeeSettings { block_interval: pace.map_or(fees.block_interval, Pace::block_time), ..fees };
+        let pace = pace.unwrap_or(Pace::USUAL);
         // The chain and its owner are on a machine that never fails.
         let env = Machine::new(&world, nodes.saturating_add(1).max(200)).env();
         let wallet = || async { Wallet::random(&env) };
@@ -262,12 +271,15 @@ impl Cluster {
         }
         let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), front_runner.address()]);
         let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
+        let attack = attack.map(|attack| Attack { deadline: attack.deadline.map(|time| pace.stretch(time)), ..attack });
         let custom = attack.and_then(|attack| attack.custom);
         let usual_depth = if kind == Kind::Shared { LATE_FINALITY_DEPTH } else { FINALITY_DEPTH };
         let options = EmbeddedOptions {
             block_interval: fees.block_interval,
             finality_depth: custom.and_then(|avs| avs.finality_depth()).unwrap_or(usual_depth),
             funded: accounts.collect(),
+            // The judges read the logs of all blocks.
+            history: pace.blocks(EmbeddedOptions::default().history),
             ..EmbeddedOptions::default()
         };
         let is_large = matches!(kind, Kind::Attacked(attack) if attack.is_large());
@@ -359,6 +371,7 @@ impl Cluster {
             }
         };
         let mut settings = Settings { ledger_version: settings.ledger_version.max(settings.since()), ..settings };
+        pace.adjust(&mut settings);
         if batch.is_some() {
             tracing::info!("{batch:?}");
             settings.ledger_version = settings.ledger_version.max(4);
@@ -408,6 +421,7 @@ impl Cluster {
             dice,
             fees,
             fee_dice,
+            pace: Mutex::new(pace),
         });
         let group_size = if kind == Kind::Large { CONCURRENT_JOINS } else { 1 };
         let mut running = 0;
@@ -424,7 +438,7 @@ impl Cluster {
         }
         if kind == Kind::Shared {
             // Wait, so that a reorg cannot move events into blocks before the cluster's start block.
-            sleep(BLOCK_INTERVAL * 64).await;
+            sleep(fees.block_interval * 64).await;
         }
         cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
         cluster
@@ -461,7 +475,8 @@ impl Cluster {
     }
 
     async fn until_running(&self, at: usize) {
-        until("a cluster starts", Duration::from_secs(60), || self.operators.get(at)?.missing()).await;
+        // The operator's registration may not be confirmed yet.
+        until("a cluster starts", self.stretch(Duration::from_secs(60)), || self.operators.get(at)?.missing()).await;
     }
 
     /// Describes why some operator's node is not running, or does not see everybody as a healthy member.
