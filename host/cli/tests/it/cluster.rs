@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use eigenshift_engine::status::TaskStatus;
+use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::{Running, alone};
 use eigenshift_testing::targets::report;
 use eigenshift_types::{Certificate, NodeId, Outcome};
 use serde_json::Value;
 
-use crate::nodes::{OPERATORS, Workspace};
+use crate::nodes::{BASE_BLOCK_INTERVAL, OPERATORS, Workspace};
 use crate::program::eigenshift;
 
 const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
@@ -376,7 +377,7 @@ async fn timing_each_node_stops_before_a_service_manager_would_kill_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
     let _alone = alone();
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_at(Workspace::with_chain(Anvil::FAST_FINALITY, BASE_BLOCK_INTERVAL).await).await;
     // The leader has logged the transaction that creates the task on chain. It dies before a block has the transaction.
     cluster.workspace.set_mining(false);
     cluster.ask().await;

@@ -38,6 +38,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two blocks of the chain.
 const BLOCK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// As on Base. Anvil's timestamps follow the clock, so the blocks of one second share one.
+pub const BASE_BLOCK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The event that the contract emits for each result.
 const TASK_ANSWERED: &str = "TaskAnswered(uint32,bytes32,int256,uint32)";
 
