@@ -685,7 +685,7 @@ fn a_healthy_cluster_logs_no_warning() {
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_question_is_lost_to_recreated_tasks_or_false_clocks() {
     for (seed, nodes) in [("85", "4"), ("879", "7")] {
-        passes_with(&["--adversary", "--seed", seed, "--nodes", nodes]);
+        passes_with(&["--adversary", "--seed", seed, "--nodes", nodes, "--block-time", "1000"]);
     }
 }
 
