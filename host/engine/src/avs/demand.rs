@@ -1,6 +1,7 @@
 //! Tells the chain how soon this AVS needs new blocks, so that an idle node polls less often.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Demand;
@@ -26,8 +27,9 @@ pub(super) async fn run(outbox: Arc<Outbox>, backlog: Arc<Backlog>) {
     loop {
         changes.mark_unchanged();
         let leader = leadership.borrow_and_update().leader;
+        let unrepeated_scans = ctx.unrepeated_scans.load(Ordering::Relaxed);
         let (activity, has_work) = ctx.ledger.read(|state| {
-            let activity = (state.ends, state.activations, state.members.len());
+            let activity = (state.ends, state.activations, state.members.len(), unrepeated_scans);
             (activity, !state.plans.is_empty() || !state.unsettled.is_empty() || backlog.open(state) > 0)
         });
         let has_changed = last_activity.replace(activity) != Some(activity);

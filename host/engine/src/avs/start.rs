@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use eigenshift_chain::{Chain, Signer};
@@ -283,6 +284,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         history: Recorder::default(),
         application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
+        unrepeated_scans: AtomicU64::new(0),
         slow: SlowWork::default(),
         long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         stop,

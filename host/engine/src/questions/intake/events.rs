@@ -5,6 +5,7 @@ mod groups;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
@@ -277,6 +278,7 @@ impl Events {
         self.repeat_from = self.repeat_from.max(next.saturating_sub(self.pager.overlap(pace)));
         if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
             self.repeat_from = next;
+            ctx.unrepeated_scans.fetch_add(1, Ordering::Relaxed);
         }
         self.ignored.retain(|id| id.position >= from);
         self.cursor = self.cursor.max(next);
