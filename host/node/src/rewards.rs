@@ -3,16 +3,18 @@
 //! Only finalized blocks count, and the cursor is stored with the sums, so neither a reorg nor a crash counts a submission twice.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_api::costs::{SubmittedRewards, TokenReward};
+use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::rewards::{self, Reward};
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry, U256};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// Ten minutes on Ethereum.
-const SCAN_INTERVAL_BLOCKS: u64 = 50;
+/// 50 blocks are ten minutes on Ethereum.
+const SCAN_INTERVAL: Tolerance = Tolerance::new(50, Duration::from_secs(300));
 const PAGE_BLOCKS: u64 = 2000;
 /// Two weeks on Ethereum. A longer gap takes several scans.
 const MAX_PAGES_PER_SCAN: usize = 50;
@@ -75,7 +77,7 @@ impl RewardTotals {
 pub(crate) async fn follow(chain: Arc<dyn Chain>, totals: Arc<Mutex<RewardTotals>>) {
     let mut heads = chain.heads();
     loop {
-        let due = heads.borrow().block.number.saturating_add(SCAN_INTERVAL_BLOCKS);
+        let due = heads.borrow().block.number.saturating_add(SCAN_INTERVAL.blocks(chain.pace()));
         match scan(chain.as_ref(), &totals).await {
             Ok(()) => read_decimals(chain.as_ref(), &totals).await,
             Err(error) if error.is_transient() => tracing::debug!("cannot read the submitted rewards yet: {error}"),

@@ -174,9 +174,17 @@ async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_da
     let submitted = rehearsal.submitted_rewards().await;
     let share = amount / U256::from(operators.len());
     assert_eq!(submitted, operators.iter().map(|operator| (operator.account, share)).collect());
-    // Nodes look for rewards every 50 blocks.
-    rehearsal.chain.raw_request("anvil_mine", json!([60, 0])).await.unwrap();
-    operators[1].until_table_shows(rehearsal, "/rewards_submitted/tokens/0/amount", share).await;
+    // Nodes look for rewards every 50 blocks, or more if they have measured a fast pace.
+    let mining = async {
+        loop {
+            rehearsal.chain.raw_request("anvil_mine", json!([60, 0])).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::select! {
+        () = mining => {}
+        () = operators[1].until_table_shows(rehearsal, "/rewards_submitted/tokens/0/amount", share) => {}
+    }
     for operator in operators.iter().filter(|_| claims) {
         rehearsal.claim(operator, share).await;
         assert_eq!(read(&rehearsal.payer(), token, &balanceOfCall { account: operator.account }).await, share);

@@ -12,7 +12,7 @@ use crate::chain::pace::blocks_in;
 use crate::context::AvsContext;
 
 /// The interval between checks of final blocks while a cluster is idle. 32 blocks are an epoch of Ethereum.
-const IDLE_CHECK_INTERVAL: Tolerance = Tolerance::new(32, Duration::from_secs(45));
+const IDLE_CHECK_INTERVAL: Tolerance = Tolerance::new(32, Duration::from_secs(120));
 
 /// Whether an idle node repeats a check of final blocks, which it last ran when its head was `checked_at`.
 pub(crate) fn is_idle_check_due(checked_at: Option<u64>, head: u64, pace: Option<Pace>) -> bool {
