@@ -124,7 +124,7 @@ struct Rig {
     emitter: Address,
 }
 
-async fn ask(chain: &EmbeddedChain, method: &str, params: &Value) -> Reply {
+pub async fn ask(chain: &EmbeddedChain, method: &str, params: &Value) -> Reply {
     let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
     let mut answer = chain.answer(request.to_string().as_bytes()).await;
     match answer.get_mut("error") {

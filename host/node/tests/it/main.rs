@@ -55,6 +55,7 @@ mod plans;
 mod questions;
 mod reconfiguration;
 mod responses;
+mod resting;
 mod retirement;
 mod schedules;
 mod schemas;
