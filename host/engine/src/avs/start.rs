@@ -205,8 +205,13 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let started_with = options.callbacks.bundle_digest();
     let is_fallback = options.bundles.as_ref().is_some_and(|store| store.starts_with_fallback());
     let configured = (!is_fallback).then_some(started_with);
-    let table_store =
-        TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
+    let deadline_replica = replica.clone();
+    let table_store = TableStore {
+        env: env.clone(),
+        pool: io_pool.clone(),
+        directory: options.directory.join("tables"),
+        deadline_ms: Box::new(move || deadline_replica.read(State::deadline_ms)),
+    };
     let source = options.source;
     let hinting_replica = replica.clone();
     let hints = Box::new(move || hinting_replica.read(known_accounts));

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use eigenshift_chain::registry::table::Table;
 use eigenshift_env::disk::write_if_space;
 use eigenshift_env::{Env, Pool};
+use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_types::{B256, OperatorSet};
 
 /// Tables stay until one of these bounds is reached, whatever the deadline is: the voters may extend it later.
@@ -23,6 +24,8 @@ pub(crate) struct TableStore {
     /// Threads that may block on disk I/O.
     pub pool: Pool,
     pub directory: PathBuf,
+    /// Reads the cluster's deadline. It only decides whether a removal is logged.
+    pub deadline_ms: Box<dyn Fn() -> Option<u64> + Send + Sync>,
 }
 
 impl TableStore {
@@ -36,8 +39,16 @@ impl TableStore {
         let env = self.env.clone();
         let directory = self.directory.clone();
         let Table { time, root, .. } = *table;
-        if let Ok(Err(error)) = self.pool.run(move || write(&env, &directory, time, root, &set)).await {
-            tracing::warn!("failed to store an operator table in {}: {error}", self.directory.display());
+        let deadline_seconds = (self.deadline_ms)().unwrap_or(DEFAULT_DEADLINE_MS) / 1000;
+        match self.pool.run(move || write(&env, &directory, time, root, &set)).await {
+            Ok(Ok(Some(seconds))) if u64::from(seconds) < deadline_seconds => tracing::warn!(
+                "the store of operator tables is full, and covers only {seconds} s of the deadline of {deadline_seconds} s: add \
+                 an archive endpoint of EigenLayer's chain to `source-rpc` or `rpc`, or older questions may get no answer"
+            ),
+            Ok(Err(error)) => {
+                tracing::warn!("failed to store an operator table in {}: {error}", self.directory.display());
+            }
+            _ => {}
         }
     }
 }
@@ -50,22 +61,39 @@ fn read(env: &Env, directory: &Path, root: B256) -> Option<OperatorSet> {
     (set.digest == set.compute_digest()).then_some(set)
 }
 
-fn write(env: &Env, directory: &Path, time: u32, root: B256, set: &OperatorSet) -> io::Result<()> {
+/// Leaves an identical file alone. Returns what [`prune`] does.
+fn write(env: &Env, directory: &Path, time: u32, root: B256, set: &OperatorSet) -> io::Result<Option<u32>> {
+    let path = directory.join(format!("{time:010}-{root}.json"));
+    let bytes = serde_json::to_vec(set)?;
+    if env.disk.read(&path, MAX_TABLE_BYTES).ok().flatten().is_some_and(|stored| stored == bytes) {
+        return Ok(None);
+    }
     env.disk.create_dir_all(directory)?;
-    write_if_space(&*env.disk, &directory.join(format!("{time:010}-{root}.json")), &serde_json::to_vec(set)?)?;
+    write_if_space(&*env.disk, &path, &bytes)?;
     prune(env, directory, MAX_TABLES, MAX_TOTAL_BYTES)
 }
 
-/// Removes the oldest tables, until the others are within both bounds.
-fn prune(env: &Env, directory: &Path, max_tables: usize, max_bytes: u64) -> io::Result<()> {
+/// Removes the oldest tables, until the others are within both bounds. Reads only names and sizes. If it has removed
+/// one, returns the seconds between the oldest and the newest table that remain.
+fn prune(env: &Env, directory: &Path, max_tables: usize, max_bytes: u64) -> io::Result<Option<u32>> {
     let mut bytes = 0_u64;
+    let mut kept_times: Vec<u32> = Vec::new();
+    let mut has_removed = false;
     for (newer, path) in env.disk.list(directory)?.iter().rev().enumerate() {
         bytes = bytes.saturating_add(env.disk.usage(path)?.map_or(0, |usage| usage.len));
         if newer >= max_tables || bytes > max_bytes {
             env.disk.remove(path)?;
+            has_removed = true;
+        } else {
+            kept_times.extend(time_of(path));
         }
     }
-    Ok(())
+    let span = kept_times.first().zip(kept_times.last()).map(|(newest, oldest)| newest.saturating_sub(*oldest));
+    Ok(span.filter(|_| has_removed))
+}
+
+fn time_of(path: &Path) -> Option<u32> {
+    path.file_name()?.to_str()?.split_once('-')?.0.parse().ok()
 }
 
 #[cfg(test)]
@@ -89,11 +117,16 @@ mod tests {
         let found = |time: u8| read(&env, folder.path(), B256::repeat_byte(time));
         assert_eq!([0, last].map(found), [Some(set.clone()), None]);
 
-        prune(&env, folder.path(), last.into(), u64::MAX).unwrap();
+        // A table that arrives late is still removed before the newer ones.
+        write(&env, folder.path(), 0, B256::ZERO, &damaged).unwrap();
+        write(&env, folder.path(), 0, B256::ZERO, &set).unwrap();
+        assert_eq!(found(0), Some(set.clone()), "a damaged file is replaced");
+        assert_eq!(prune(&env, folder.path(), MAX_TABLES, u64::MAX).unwrap(), None);
+        assert_eq!(prune(&env, folder.path(), last.into(), u64::MAX).unwrap(), Some(32));
         assert_eq!([0, 1].map(found), [None, Some(set.clone())]);
 
         let table_bytes = serde_json::to_vec(&set).unwrap().len() as u64;
-        prune(&env, folder.path(), MAX_TABLES, 2 * table_bytes).unwrap();
+        assert_eq!(prune(&env, folder.path(), MAX_TABLES, 2 * table_bytes).unwrap(), Some(1));
         assert_eq!([last - 2, last - 1].map(found), [None, Some(set)]);
     }
 }
