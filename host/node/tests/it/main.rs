@@ -66,6 +66,7 @@ mod stalled_finality;
 mod submissions;
 mod successors;
 mod swap;
+mod tables;
 mod tally;
 mod tasks;
 mod terms;

@@ -228,6 +228,18 @@ impl Forgetful {
         }
         false
     }
+
+    /// Fails if the endpoint has pruned the state of the block.
+    async fn check_state(&self, at: B256) -> Result<(), Error> {
+        let kept_states = self.sight.0.lock().kept_states;
+        if let Some(kept) = kept_states
+            && let Some(header) = self.chain.header_by_hash(at).await?
+            && header.block.number + kept < self.chain.heads().borrow().block.number
+        {
+            return Err(Error::Refused { code: -32_000, message: "missing trie node".to_owned() });
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -284,6 +296,7 @@ impl Chain for Forgetful {
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
         self.sight.record("run_code", &[]);
         let at = self.sight.block_to_read(at, &data);
+        self.check_state(at).await?;
         self.chain.run_code(code, data, at).await
     }
 
@@ -291,13 +304,7 @@ impl Chain for Forgetful {
         self.sight.record("call", &data);
         self.sight.check_refusal(Refuses::Getters(to)).map_err(|_| Error::Reverted(Bytes::new()))?;
         let at = self.sight.block_to_read(at, &data);
-        let kept_states = self.sight.0.lock().kept_states;
-        if let Some(kept) = kept_states
-            && let Some(header) = self.chain.header_by_hash(at).await?
-            && header.block.number + kept < self.chain.heads().borrow().block.number
-        {
-            return Err(Error::Refused { code: -32_000, message: "missing trie node".to_owned() });
-        }
+        self.check_state(at).await?;
         self.chain.call(to, data, at).await
     }
 
