@@ -147,9 +147,9 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @notice The most gas that a new question may request for its callback. Operators pay for it.
-    /// @dev The default fills 45 new storage slots under Amsterdam, at 110,020 gas each.
+    /// @dev The default fills 9 new storage slots under Amsterdam. `Fees` raises it, because there the asker pays.
     function maxCallbackGas() public view virtual returns (uint32) {
-        return 5_000_000;
+        return 1_000_000;
     }
 
     /// @notice The longest encoded request of a new question.
@@ -242,6 +242,8 @@ abstract contract AvsBase is Batches, NotesTables {
             }
         }
         // Each level of calls keeps 1/64 when the next runs out. A quarter covers 18 levels, including proxies.
+        // Under Amsterdam, a revert returns the gas of new state, which can hide the shortage. The call is then skipped,
+        // and its question stays open.
         if (selector == InsufficientCallbackGas.selector || gasleft() < startGas / 4) revert BatchOutOfGas(position);
         return false;
     }

@@ -231,6 +231,12 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         return most.maxGas * price + most.dataFee + current.premium;
     }
 
+    /// @notice The most gas that a new question may request for its callback. The fee covers it.
+    /// @dev The default fills 45 new storage slots under Amsterdam, at 110,020 gas each.
+    function maxCallbackGas() public view virtual override returns (uint32) {
+        return 5_000_000;
+    }
+
     /// @notice Returns the prices of new questions.
     function feePrices() public view returns (FeePrices memory) {
         return _feePrices(_feesStorage().termsId);

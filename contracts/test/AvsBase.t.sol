@@ -79,8 +79,7 @@ contract AvsBaseTest is AvsTest {
         vm.expectPartialRevert(AvsBase.ForbiddenConsumer.selector);
         avs.ask(address(checker), 1);
         vm.expectPartialRevert(AvsBase.CallbackGasTooHigh.selector);
-        avs.ask(CONSUMER, 5_000_001);
-        avs.ask(CONSUMER, 5_000_000);
+        avs.ask(CONSUMER, 1_000_001);
     }
 
     function test_theLowestGasLimitGivesTheCallbackAllItsGas(uint32 seed, bool delegated, bool batched) public {

@@ -211,6 +211,12 @@ contract FeesTest is FeesKit {
         _assertEstimateHolds(_answerCall(_ask(PAYER, 1 ether, 500_000)), 1 gwei);
     }
 
+    function test_aPaidCallbackMayFill45NewSlotsUnderAmsterdam() public {
+        _ask(PAYER, 1 ether, 45 * 110_020);
+        vm.expectPartialRevert(AvsBase.CallbackGasTooHigh.selector);
+        avs.ask(CONSUMER, 5_000_001);
+    }
+
     function test_aCallbackLeavesTheGasOfTwoNewCreditsAndANewAccountUnderAmsterdam() public {
         bytes memory data = _answerCall(_ask(PAYER, 1 ether, 100_000));
         vm.assertFalse(_send(SENDER, data, 100_000 + 2 * 110_020 + 183_600 + 100_000));
