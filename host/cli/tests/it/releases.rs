@@ -273,7 +273,12 @@ test_each_release!(V0_1.., a_plugin_gives_the_same_answers_for_the_same_fuel);
 fn a_plugin_gives_the_same_answers_for_the_same_fuel(release: Release) {
     for plugin in plugins(release) {
         let before = std::fs::read_to_string(plugin.join("tested.txt")).unwrap();
-        assert_eq!(tested(current(), &plugin), before, "{}", plugin.display());
+        // Releases up to 0.5 print no report of gas under each fork.
+        let is_gas_report = |line: &str| line.starts_with("      gas         under ");
+        let has_gas_report = before.lines().any(is_gas_report);
+        let now = tested(current(), &plugin);
+        let now: String = now.split_inclusive('\n').filter(|line| has_gas_report || !is_gas_report(line)).collect();
+        assert_eq!(now, before, "{}", plugin.display());
     }
 }
 
