@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::{LogFilter, TransactionRequest, Wallet, Web3Signer};
+use eigenshift_chain::{Fork, LogFilter, TransactionRequest, Wallet, Web3Signer};
 use eigenshift_engine::Timeouts;
 use eigenshift_engine::answers::Answer;
 use eigenshift_ledger::Settings;
@@ -23,7 +23,8 @@ use eigenshift_node::{BlsKey, Logic};
 use eigenshift_plugin::Grants;
 use eigenshift_testing::chain::questions::{BATCHED, PLAIN, SLOT_GAS, abi};
 use eigenshift_testing::chain::web3signer;
-use eigenshift_testing::cluster::{Cluster, EXPIRY, Plan, shared_plugins};
+use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::{Cluster, EXPIRY, Plan, shared_plugins, wait};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::logic::BatchSettings;
 use eigenshift_types::{Address, B256, Bundle, EventLog, NodeId, Outcome, RegistryKind, TaskIndex, U256};
@@ -298,5 +299,27 @@ async fn answers_go_alone_with_a_warning_if_the_contract_has_no_batch_function()
     let avs = Avs::small(PLAIN, 1, &[]).await;
     assert_eq!(avs.ask(0).await, each_alone(0..4));
     avs.assert_warns("it must inherit Batches.sol");
+    avs.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_that_a_fork_starves_of_gas_is_estimated_and_sent_again() {
+    // A replacement would have a new estimate before the first transaction is mined.
+    let timeouts = |timeouts: &mut Timeouts| timeouts.stuck_after = EXPIRY;
+    let mut cluster = Cluster::prepare(&Plan { timeouts, ..Plan::of(1) }).await;
+    let checker = register(&mut cluster, RegistryKind::OperatorRegistry).await;
+    let avs = Avs::start(cluster, PLAIN, checker, 1, &[]).await;
+    let cluster = &avs.cluster;
+    cluster.operators[0].sight.refuse(Some(Refuses::Transactions));
+    avs.released.send_replace(1);
+    avs.send(abi::askCall { number: 1, slots: 10 }).await;
+    let starved =
+        wait(cluster.handle(0), "an intent", |state| state.tasks.get(&0)?.intents.first().map(|intent| intent.tx))
+            .await;
+
+    cluster.embedded.as_ref().unwrap().set_fork(Fork::Amsterdam).await.unwrap();
+    cluster.operators[0].sight.refuse(None);
+    assert_eq!(transactions(cluster, abi::Answered::SIGNATURE_HASH, 0..1).await, each_alone(0..1));
+    assert!(!cluster.chain.receipt(starved).await.unwrap().unwrap().success);
     avs.cluster.end().await;
 }
