@@ -16,7 +16,9 @@ use eigenshift_ledger::command::{Bootstrap, Publication};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Refusal, Settings};
-use eigenshift_types::{Address, B256, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin};
+use eigenshift_types::{
+    Address, B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Record;
@@ -158,7 +160,13 @@ impl Applicant<'_> {
         Err(NodeError::NoStatement(JoinError::UnauthorizedSigner { signer, operator }.to_string()))
     }
 
-    async fn sign_join(&self, cluster: ClusterId, issuer: NodeId, challenge: B256) -> Result<SignedJoin, NodeError> {
+    async fn sign_join(
+        &self,
+        cluster: ClusterId,
+        issuer: NodeId,
+        challenge: B256,
+        block: BlockRef,
+    ) -> Result<SignedJoin, NodeError> {
         let join = Join {
             service: self.service.clone(),
             cluster_id: cluster,
@@ -166,11 +174,15 @@ impl Applicant<'_> {
             raft_url: self.urls.raft.clone(),
             http_url: self.urls.http.clone(),
             node_key: self.node_key.public(),
-            block: self.chain.head().await.map_err(chain_error)?.block,
+            block,
             issuer,
             challenge,
         };
         sign_join(self.wallet, join).await.map_err(chain_error)
+    }
+
+    async fn head(&self) -> Result<BlockRef, NodeError> {
+        Ok(self.chain.head().await.map_err(chain_error)?.block)
     }
 
     /// Fails if the operator has configured a different cluster id.
@@ -234,7 +246,9 @@ impl Applicant<'_> {
         let join = match self.statement(true)? {
             Some(statement) if statement.join.cluster_id == record.cluster => statement.clone(),
             Some(_) => return Err(NodeError::NoStatement("the join authorization is for another cluster".to_owned())),
-            None => self.sign_join(record.cluster, NodeId(0), B256::from(self.env.random_32())).await?,
+            None => {
+                self.sign_join(record.cluster, NodeId(0), B256::from(self.env.random_32()), self.head().await?).await?
+            }
         };
         let service = self.service.clone();
         let bootstrap = Bootstrap {
@@ -274,13 +288,14 @@ impl Applicant<'_> {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let attempt = B256::from(self.env.random_32());
         let mut refusals = 0;
+        let mut earlier = None;
         if self.statement(false)?.and_then(SignedJoin::delegate).is_some() && !registry.has_permission_controller() {
             return Err(no_delegates_error());
         }
         loop {
             let mut refusal = None;
             for url in urls {
-                match self.join_through(&http, url, registry, attempt).await {
+                match self.join_through(&http, url, registry, attempt, earlier).await {
                     Ok(record) => return Ok(record),
                     Err(error @ (NodeError::OtherService { .. } | NodeError::UntrustedMember { .. })) => {
                         return Err(error);
@@ -295,6 +310,8 @@ impl Applicant<'_> {
             if let Some(refusal) = refusal.filter(|_| refusals >= MAX_REJECTED_ROUNDS) {
                 return Err(refusal);
             }
+            // A member whose endpoint lags lacks the newest block. So every second round names the head from before its backoff.
+            earlier = if earlier.is_some() { None } else { self.head().await.ok() };
             self.env.clock.sleep(backoff.next_delay()).await;
         }
     }
@@ -305,17 +322,21 @@ impl Applicant<'_> {
         url: &str,
         registry: Registry,
         attempt: B256,
+        earlier: Option<BlockRef>,
     ) -> Result<Record, NodeError> {
         let path = format!("/v1/avs/{}/join", self.service.avs);
         let challenge = ask_for_challenge(http, url, self.service).await?;
         self.check_cluster(challenge.cluster_id)?;
+        let block = match earlier {
+            Some(block) => block,
+            None => self.head().await?,
+        };
         let joined: Joined = if let Some(statement) = self.statement(false)? {
             if statement.join.cluster_id != challenge.cluster_id {
                 return Err(NodeError::NoStatement(format!(
                     "the join authorization is for another cluster than that of {url}"
                 )));
             }
-            let block = self.chain.head().await.map_err(chain_error)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);
             let rejection_error = |error: PostError| {
                 let is_bad_signature = matches!(&error, PostError::Refused { code, .. } if code == "bad-signature");
@@ -326,7 +347,7 @@ impl Applicant<'_> {
             };
             http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT).await.map_err(rejection_error)?
         } else {
-            let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
+            let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge, block).await?;
             http.post(url, &path, &signed, REPLY_TIMEOUT)
                 .await
                 .map_err(|error| join_rejection_error(self.urls, error))?

@@ -82,11 +82,12 @@ async fn long_idle_nodes_on_a_fast_chain_send_few_requests_stay_healthy_and_all_
     let plan = Plan { settings, block: BLOCK_INTERVAL, real_time: true, ..Plan::of(3) };
     let mut cluster = Cluster::prepare(&plan).await;
     let leader = run(&mut cluster, 0, 0).await;
-    let follower = run(&mut cluster, 1, 0).await;
+    // Until then, a member tolerates a lag of only 16 blocks.
+    until("the pace is measured", || leader.connection.pace().is_some()).await;
+    let lagging = run(&mut cluster, 1, LAG_BLOCKS).await;
     cluster.wait_voters(2).await;
-    // Until then, the members tolerate a lag of only 16 blocks.
-    until("the pace is measured", || leader.connection.pace().is_some() && follower.connection.pace().is_some()).await;
-    let lagging = run(&mut cluster, 2, LAG_BLOCKS).await;
+    // This join needs the approval of the lagging voter.
+    let follower = run(&mut cluster, 2, 0).await;
     cluster.wait_voters(3).await;
 
     let endpoints = [leader, follower, lagging];
