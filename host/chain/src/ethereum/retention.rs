@@ -21,6 +21,8 @@ use crate::error::PRUNED_HISTORY;
 const MIN_RETENTION_BLOCKS: u64 = 64;
 /// Where to look for a block with logs, counted from the start of the range. On a busy chain, the first one has some.
 const SAMPLE_OFFSETS: [u64; 9] = [0, 1, 2, 4, 16, 64, 256, 1_024, 4_096];
+/// How much deeper a range may reach before a search that found no block with logs is repeated. It covers a rescan of the fastest chain.
+const MAX_UNPROBED_BLOCKS: u64 = 640;
 const KEPT_TTL: Duration = Duration::from_secs(600);
 /// Short, because it may have been one of several servers behind the URL.
 const PRUNED_TTL: Duration = Duration::from_secs(10);
@@ -89,7 +91,7 @@ impl Retention {
             return Ok(true);
         }
         // Without a block that had logs, another search is pointless until the range has moved.
-        let mut kept = depth.saturating_add(MIN_RETENTION_BLOCKS);
+        let mut kept = depth.saturating_add(depth.min(MAX_UNPROBED_BLOCKS));
         for offset in SAMPLE_OFFSETS {
             if offset + MIN_RETENTION_BLOCKS > depth {
                 break;
@@ -221,6 +223,27 @@ mod tests {
         assert!(!reaches(502, 500, 1_002, Duration::ZERO));
         assert_eq!([Duration::ZERO, PRUNED_TTL].map(|now| reaches(0, 500, 1_002, now)), [false, true]);
         assert_eq!([PRUNED_TTL, KEPT_TTL * 2].map(|now| reaches(900, 600, 1_002, now)), [true, false]);
+    }
+
+    /// A chain without logs. Counts the requests.
+    #[derive(Default)]
+    struct Quiet(Mutex<u32>);
+
+    impl Probe for Quiet {
+        fn ask(&self, _method: &'static str, _params: Value) -> BoxFuture<'_, Result<Value, TransportError>> {
+            *self.0.lock() += 1;
+            std::future::ready(Ok(json!({ "logsBloom": "0x0000" }))).boxed()
+        }
+    }
+
+    #[test]
+    fn a_growing_rescan_of_a_quiet_chain_is_rarely_probed() {
+        let retention = Retention::default();
+        let quiet = Quiet::default();
+        for head in (1_000..1_500).step_by(10) {
+            assert!(retention.reaches(&quiet, 1_000, head, Duration::ZERO).now_or_never().unwrap().unwrap());
+        }
+        assert!(*quiet.0.lock() <= 20, "{} requests", quiet.0.lock());
     }
 
     /// An endpoint that has all receipts, and says whether it also has the index for filtered queries.
