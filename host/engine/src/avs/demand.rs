@@ -44,6 +44,7 @@ pub(super) async fn run(outbox: Arc<Outbox>, backlog: Arc<Backlog>) {
             Demand::Background
         };
         if demand != *declared {
+            ctx.is_idle.store(demand != Demand::Work, Ordering::Relaxed);
             declared = Arc::new(demand);
             ctx.chain.declare_demand(&declared);
         }

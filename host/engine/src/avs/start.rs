@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use eigenshift_chain::{Chain, Signer};
@@ -290,6 +290,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
         unrepeated_scans: AtomicU64::new(0),
+        is_idle: AtomicBool::new(false),
         slow: SlowWork::default(),
         long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         stop,

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use eigenshift_chain::Chain;
@@ -182,6 +182,8 @@ pub(crate) struct AvsContext {
     pub counters: Counters,
     /// Counts the event scans whose blocks will not be read again. Each ends a rest, in which only the rescan covers recent reorgs.
     pub unrepeated_scans: AtomicU64,
+    /// Whether this AVS has told its chain that it is idle.
+    pub is_idle: AtomicBool,
     pub stop: CancellationToken,
 }
 
@@ -189,6 +191,7 @@ eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
     long_calls, slow, findings, history, delegations, registry, account, authority, final_answers, unrepeated_scans,
+    is_idle,
 );
 
 impl AvsContext {

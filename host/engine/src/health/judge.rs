@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Signer;
@@ -134,7 +135,7 @@ impl Judge {
         }
         // By the clock, so that the AVSs of a host ask together.
         let is_due = ctx.now().as_secs() % IDLE_COMPARISON_SECONDS < u64::from(CHECKS_PER_COMPARISON);
-        let asks = is_due || self.is_behind || !ctx.chain.is_resting();
+        let asks = is_due || self.is_behind || !ctx.is_idle.load(Ordering::Relaxed);
         self.majority_head = if asks { health.poll_majority_head().await } else { None };
     }
 }
