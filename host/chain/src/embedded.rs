@@ -81,6 +81,12 @@ impl EmbeddedChain {
         self.run(move |blockchain| blockchain.copy_contract(from, to)).await
     }
 
+    /// Mines a block in which a funded account gets another nonce, which decides the address of its next contract.
+    #[eigenshift_env::boxed]
+    pub async fn set_nonce(&self, account: Address, nonce: u64) -> Result<Header, Error> {
+        self.run(move |blockchain| blockchain.set_nonce(account, nonce)).await
+    }
+
     /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The first new block has none of the replaced
     /// transactions; they are mined again in the following blocks. Finalized blocks cannot be replaced: `depth` is at most
     /// [`EmbeddedOptions::finality_depth`].

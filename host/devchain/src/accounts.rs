@@ -88,6 +88,12 @@ impl Accounts {
         }
     }
 
+    /// From `block` on, the account has this nonce. Does nothing if the account does not exist.
+    pub(crate) fn set_nonce(&mut self, address: Address, nonce: u64, block: u64) {
+        let account = self.account(address, block).map(|account| Account { nonce, ..*account });
+        self.accounts.entry(address).or_default().set(block, account, 0);
+    }
+
     /// Rolls back to the state after `block`.
     pub(crate) fn truncate(&mut self, block: u64) {
         self.accounts.values_mut().for_each(|versions| versions.truncate(block));

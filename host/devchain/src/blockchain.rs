@@ -365,6 +365,12 @@ impl Blockchain {
         self.mine()
     }
 
+    /// Mines a block in which a funded account gets another nonce.
+    pub fn set_nonce(&mut self, account: Address, nonce: u64) -> Header {
+        self.accounts.set_nonce(account, nonce, self.blocks.head.block.number + 1);
+        self.mine()
+    }
+
     /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The replaced transactions return to the pool after the
     /// first new block.
     pub fn reorganise(&mut self, depth: u64) -> Result<Header, Error> {
