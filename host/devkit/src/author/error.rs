@@ -75,6 +75,9 @@ pub enum AuthorError {
     /// The file given with `--contract` is not a compiled contract, or the arguments do not suit its constructor.
     #[error("the contract cannot be deployed: {0}")]
     Contract(FileError),
+    /// An entry under `[[before]]` or `[[after]]` in `contract.toml` is invalid, or its transaction has failed.
+    #[error("the setup failed: {0}")]
+    Setup(FileError),
     /// `eigenshift dev` has no request for the plugin, and nothing else creates tasks.
     #[error(
         "there are no requests for the plugin: give them with --payload or --stdin, record tasks in tasks.toml, or add triggers to avs.toml"
@@ -216,6 +219,7 @@ impl AuthorError {
             Self::Load(error) => error.code(),
             Self::NeedsContract => "contract-missing",
             Self::Contract(_) => "contract-invalid",
+            Self::Setup(_) => "contract-setup",
             Self::NoRequests => "nothing-to-ask",
             Self::Host(_) => "plugin-host",
             Self::Tasks(_) => "tasks-invalid",

@@ -20,8 +20,8 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, Service};
 use serde::Deserialize;
 use toml_edit::{Table, value};
 
-pub use self::question::QuestionCall;
 use self::question::RecordedQuestion;
+pub use self::question::{DEFAULT_TIME, QuestionCall};
 use super::anchor::Anchor;
 pub use super::bytes::{InvalidHex, TextOrHex};
 use super::chain::{RecordedChain, synthetic_hash};

@@ -87,7 +87,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
         return Err(AuthorError::NoTasks(path));
     }
     let (recorded, original) = read.unwrap_or_default();
-    let contract = read_contract(&args, &projects, &path, &recorded)?.map(Arc::new);
+    let contract = read_contract(&args, &projects, &path, &recorded).await?.map(Arc::new);
     let bundles = projects.iter().map(Project::bundle).collect::<Result<Vec<_>, _>>()?;
     let secrets = args.secrets.read()?;
     bundles.iter().for_each(|bundle| secrets.warn_if_unlisted(&bundle.manifest));
@@ -168,7 +168,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
 
 /// Reads the contract, if questions or `--tx` use it. It is beside the tasks file `path`, or else beside the first
 /// plugin.
-fn read_contract(
+async fn read_contract(
     args: &TestArgs,
     projects: &[Project],
     path: &Path,
@@ -178,19 +178,24 @@ fn read_contract(
         (Ok(None), Some(project)) => Contract::of(project),
         (found, _) => found,
     };
-    let contract = if args.tx.is_some() {
+    let mut contract = if args.tx.is_some() {
         // The chain has the code. The artifact only improves the messages.
         find().inspect_err(|error| eprintln!("warning: {error}")).unwrap_or_default()
     } else if tasks.tasks.iter().any(|task| task.question.is_some()) {
         let missing = || AuthorError::Tasks(file_error(path, TasksFileError::QuestionWithoutContract));
-        let contract = find()?.ok_or_else(missing)?;
-        // Report wrong constructor arguments once, and before the plugin is compiled.
-        contract.deployment()?;
-        Some(contract)
+        Some(find()?.ok_or_else(missing)?)
     } else {
         None
     };
-    Ok(contract.inspect(Contract::explain_reverts))
+    if let Some(contract) = &mut contract {
+        contract.explain_reverts();
+        if args.tx.is_none() {
+            // Report mistakes in `contract.toml` once, and before the plugin is compiled.
+            contract.rehearse(&Env::real()).await?;
+            contract.describe_setup(contract.names()).iter().for_each(|line| crate::say(line));
+        }
+    }
+    Ok(contract)
 }
 
 /// Adds the results to `text`, and writes it to the tasks file atomically. `original` is the file's current content.

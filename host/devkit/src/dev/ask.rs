@@ -77,8 +77,10 @@ async fn ask(stage: &Stage, question: &TransactionRequest) -> Result<(), Error> 
     if node.status().state.is_some() {
         // The call has only emitted events, and the plugin's timer may be slow. Asking fails until a step is due.
         let has_new_task = || node.read(|state| state.tasks.keys().any(|index| !known.contains(index)));
-        if !has_new_task() && author.run(&advance()).await.is_err() {
-            note("waiting until the contract's next step is due");
+        if !has_new_task()
+            && let Err(why) = author.run(&advance()).await
+        {
+            note(&format!("waiting until the contract's next step is due; `advance()` fails: {why}"));
             while !has_new_task() && author.run(&advance()).await.is_err() {
                 cluster.env.clock.sleep(STEP_POLL_INTERVAL).await;
             }

@@ -25,6 +25,7 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_config::{FromText, number_parser};
 use eigenshift_engine::Triggered;
+use eigenshift_env::Env;
 use eigenshift_ledger::{State, Task};
 use eigenshift_plugin::Manifest;
 use eigenshift_types::{Bytes, TaskIndex};
@@ -172,16 +173,16 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
         Some(path) => Some(Contract::read(path)?),
         None => Contract::of(&project)?,
     };
-    let contract = contract.map(|contract| Arc::new(contract.with_arguments(&args.arguments)));
-    match &contract {
+    let mut contract = contract.map(|contract| contract.with_arguments(&args.arguments));
+    match &mut contract {
         Some(contract) => {
-            // Report wrong constructor arguments before anything starts.
-            contract.deployment()?;
             contract.explain_reverts();
+            contract.rehearse(&Env::real()).await?;
         }
         None if args.arguments.is_empty() => {}
         None => eprintln!("warning: --argument has no effect: name the contract with --contract"),
     }
+    let contract = contract.map(Arc::new);
     let own_questions = ask::questions(&args, &project.tasks, &tasks, contract.as_ref())?;
     let source_chains = SourceChains::read(&plugin.manifest, &args.source_contracts)?;
     secrets.warn_if_unlisted(&plugin.manifest);

@@ -28,7 +28,7 @@ use super::clock::DevClock;
 use super::endpoint;
 use super::overdue::Overdue;
 use super::source_chains::SourceChains;
-use crate::author::contract::{Contract, sender};
+use crate::author::contract::{Contract, Names, Phase, sender};
 use crate::author::project::ProjectBundle;
 use crate::author::tasks::Tasks;
 use crate::author::{self, AuthorError, RecordedHosts, Schema};
@@ -166,7 +166,7 @@ impl Stage {
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         note("loading the plugin");
         let plugin = stage.load(plugin).await?;
-        stage.start_operators(&owner, operators, target, &plugin, args).await?;
+        stage.start_operators(&chain, &owner, operators, target, &plugin, args).await?;
         // Only now, so that the setup is the same for every project.
         chain.set_fork(fork).await?;
         note(&format!("gas prices of {fork:?}"));
@@ -175,6 +175,7 @@ impl Stage {
 
     async fn start_operators(
         &mut self,
+        embedded: &EmbeddedChain,
         owner: &Wallet,
         operators: Vec<OperatorKeys>,
         target: Target<'_>,
@@ -184,8 +185,10 @@ impl Stage {
         let LocalCluster { chain, env, .. } = &self.cluster;
         let owner = setup(chain.as_ref(), env, owner);
         let registry = deploy_registry(&owner, Curve::Bn254).await?;
+        let mut names = Names::before_launch();
         let (service_manager, what) = match target {
             Target::Own(contract) => {
+                contract.set_up(Phase::Before, embedded, env, &mut names).await?;
                 let own = contract.deployment()?;
                 (owner.deploy(&own.compiled, &own.arguments).await?, "your contract")
             }
@@ -203,6 +206,11 @@ impl Stage {
         };
         register_operators(&owner, registry, &operators).await?;
         note(&format!("registry {registry}, service manager {service_manager} ({what})"));
+        if let Target::Own(contract) = target {
+            let mut names = names.launched(registry, service_manager);
+            contract.set_up(Phase::After, embedded, env, &mut names).await?;
+            contract.describe_setup(&names).iter().for_each(|line| note(line));
+        }
         let mut settings = Settings::recommended(registry);
         if let Some(expiry) = args.expiry {
             settings.expiry = Expiry::Ms(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX));

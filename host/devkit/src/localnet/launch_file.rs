@@ -13,6 +13,7 @@ use super::{CHAIN_ID, LocalnetError};
 use crate::Error;
 use crate::author::AuthorError;
 use crate::author::bindings::ContractFile;
+use crate::author::contract::Names;
 use crate::author::gas::GasRules;
 
 const MAX_FILE_BYTES: u64 = 256 * 1024;
@@ -24,14 +25,28 @@ fn set(table: &mut Table, key: &str, value: impl Into<Value>) {
     table.insert(key.to_owned(), value.into());
 }
 
-/// `contract.toml` calls the deploying account `$sender`, and a launch file `$owner`.
-fn rename_sender(value: &mut Value) {
+/// Replaces each text in `value` for which `replacement` returns another.
+fn replace_words(value: &mut Value, replacement: &dyn Fn(&str) -> Option<String>) {
     match value {
-        Value::String(word) if word.as_str() == "$sender" => *word = "$owner".to_owned(),
-        Value::Array(items) => items.iter_mut().for_each(rename_sender),
-        Value::Table(fields) => fields.iter_mut().for_each(|(_, field)| rename_sender(field)),
+        Value::String(word) => {
+            if let Some(new) = replacement(word.as_str()) {
+                *word = new;
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| replace_words(item, replacement)),
+        Value::Table(fields) => fields.iter_mut().for_each(|(_, field)| replace_words(field, replacement)),
         _ => {}
     }
+}
+
+/// Adds the addresses in a launch's lock file to `names`. Blocks.
+pub(super) fn launched(names: Names, lock: &Path) -> Result<Names, Error> {
+    let file: Table = from_str(&read_text(lock, MAX_FILE_BYTES)?).map_err(|why| file_error(lock, why))?;
+    let address = |key: &str| {
+        let address = file.get(key).and_then(Value::as_str).and_then(|text| text.parse::<Address>().ok());
+        address.ok_or_else(|| file_error(lock, format!("`{key}` is not an address")))
+    };
+    Ok(names.launched(address("checker")?, address("service-manager")?))
 }
 
 impl LaunchFile {
@@ -50,7 +65,8 @@ impl LaunchFile {
             None => {
                 let own = ContractFile::read(project).map_err(AuthorError::from)?.ok_or(LocalnetError::NoContract)?;
                 let mut arguments = Value::Array(own.constructor.unwrap_or_default());
-                rename_sender(&mut arguments);
+                // `contract.toml` calls the deploying account `$sender`, and a launch file `$owner`.
+                replace_words(&mut arguments, &|word| (word == "$sender").then(|| "$owner".to_owned()));
                 set(&mut contract, "arguments", arguments);
                 own.artifact
             }
@@ -60,6 +76,13 @@ impl LaunchFile {
         contract.remove("address");
         set(&mut file, "contract", contract);
         Ok(Self(file))
+    }
+
+    /// Replaces the names in the constructor's arguments with their addresses.
+    pub(super) fn resolve(&mut self, names: &Names) {
+        if let Some(arguments) = self.0.get_mut("contract").and_then(|contract| contract.get_mut("arguments")) {
+            replace_words(arguments, &|word| names.get(word).map(|address| address.to_string()));
+        }
     }
 
     /// Returns the text of a key, or an empty one.

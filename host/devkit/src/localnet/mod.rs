@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use alloy_primitives::Address;
 use clap::Args;
-use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY, development_wallet};
+use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, development_wallet};
 use eigenshift_chain::{EmbeddedChain, EmbeddedOptions, RpcUrl, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_io_error;
@@ -32,6 +32,7 @@ pub use self::error::LocalnetError;
 use self::launch_file::LaunchFile;
 use self::operator::{Node, Operator};
 use self::process::Process;
+use crate::author::contract::{Contract, Names, Phase, sender};
 use crate::author::project::Project;
 use crate::author::{self, AuthorError};
 use crate::cluster::embedded_options;
@@ -79,6 +80,8 @@ struct Network {
     rpc: String,
     channel: String,
     rehearsal: Option<Rehearsal>,
+    /// The owner and publisher.
+    team: Wallet,
 }
 
 /// Runs until the process receives a signal. `factory` is where a launch expects the CREATE2 factory.
@@ -106,6 +109,9 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
         let path = args.file.clone().or_else(|| Some(project.join("launch.toml")).filter(|path| path.exists()));
         LaunchFile::read(path.as_deref(), project, &plugin.manifest.name)
     })?;
+    let own = block_in_place(|| Contract::with_setup(project))?.inspect(Contract::explain_reverts);
+    // The setup's addresses depend on its sender, and its calls need the owner's rights.
+    let team = if own.is_some() { sender()? } else { development_wallet()? };
     let dir = std::path::absolute(&args.dir).map_err(|error| file_io_error(Path::new(&args.dir), &error))?;
     let _lock = block_in_place(|| folder::claim(&env, &dir))?;
 
@@ -116,16 +122,19 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
 
     let operators = (1..=OPERATORS).map(|number| Operator::new(number, &env)).collect::<Result<Vec<_>, _>>()?;
     let faucet = Wallet::random(&env)?;
-    let chain = start_chain(&env, &operators, &faucet, factory).await?;
+    let chain = start_chain(&env, &operators, team.address(), &faucet, factory).await?;
     let address = endpoint::serve(&env, chain.clone(), endpoint::PORT, None).await?;
     let rpc = format!("http://{address}");
     let rehearsal =
         if file.text("registry-kind").ends_with("operator-set") { rehearse(&rpc, faucet).await? } else { None };
     let id = file.text("id").to_owned();
-    let mut network = Network { env, folder: dir.display().to_string(), id, chain, rpc, channel, rehearsal };
+    let mut network = Network { env, folder: dir.display().to_string(), id, chain, rpc, channel, rehearsal, team };
 
     let fork = file.fork();
-    let contract = network.launch(file, &operators, &args.project).await?;
+    let contract = match &own {
+        Some(own) => network.launch_with_setup(own, file, &operators, &args.project).await?,
+        None => network.launch(file, &operators, &args.project).await?,
+    };
     println!("launched {} at {contract}", network.id);
     let mut flags: Vec<&str> = args.join_flags.iter().map(String::as_str).collect();
     for secret in &args.secrets {
@@ -164,11 +173,12 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
 async fn start_chain(
     env: &Env,
     operators: &[Operator],
+    team: Address,
     faucet: &Wallet,
     factory: Address,
 ) -> Result<EmbeddedChain, Error> {
     let mut funded = DEVELOPMENT_ACCOUNTS.to_vec();
-    funded.push(faucet.address());
+    funded.extend([team, faucet.address()]);
     for operator in operators {
         funded.extend([operator.account.address(), operator.sender.address()]);
     }
@@ -221,16 +231,34 @@ impl Network {
         }
     }
 
+    /// Launches between the entries `[[before]]` and `[[after]]` of `contract.toml`.
+    async fn launch_with_setup(
+        &self,
+        own: &Contract,
+        mut file: LaunchFile,
+        operators: &[Operator],
+        project: &str,
+    ) -> Result<String, Error> {
+        let mut names = Names::before_launch();
+        own.set_up(Phase::Before, &self.chain, &self.env, &mut names).await?;
+        file.resolve(&names);
+        let contract = self.launch(file, operators, project).await?;
+        let mut names = block_in_place(|| launch_file::launched(names, Path::new(&self.path("launch.lock"))))?;
+        own.set_up(Phase::After, &self.chain, &self.env, &mut names).await?;
+        own.describe_setup(&names).iter().for_each(|line| println!("{line}"));
+        Ok(contract)
+    }
+
     /// Deploys the contracts, and publishes the first release. Returns the address of the team's contract.
     async fn launch(&self, file: LaunchFile, operators: &[Operator], project: &str) -> Result<String, Error> {
-        let team = development_wallet()?;
+        let team = &self.team;
         let is_ecdsa = file.text("registry-kind") == "ecdsa-operator-set";
         let eigenlayer = self.rehearsal.as_ref().map(|rehearsal| rehearsal.launch_section(is_ecdsa));
         let text = file.localize(team.address(), &self.channel, operators, eigenlayer.as_deref());
         let path = self.path("launch.toml");
         let key = self.path("team.key");
         block_in_place(|| folder::write(&path, &text))?;
-        block_in_place(|| folder::write_key(&key, &team))?;
+        block_in_place(|| folder::write_key(&key, team))?;
 
         let launched = self.run(&["team", "launch", &path, "--rpc", &self.rpc, "--key", &key]).await?;
         let contract = launched.value("# service manager ")?;
@@ -251,8 +279,9 @@ impl Network {
         self.run(&["avs", "describe", "--member", member, "--id", id, "--channel", channel, "--out", &descriptor])
             .await?;
         let quoted = descriptor.replace('\'', r"'\''");
+        let key = hex::encode(self.team.to_bytes().as_slice());
         let variables = format!(
-            "export ETH_RPC_URL={rpc}\nexport CONTRACT={contract}\nexport TEAM_KEY=0x{DEVELOPMENT_KEY}\n\
+            "export ETH_RPC_URL={rpc}\nexport CONTRACT={contract}\nexport TEAM_KEY=0x{key}\n\
              export DESCRIPTOR='{quoted}'\nexport CHANNEL={channel}"
         );
         Ok(block_in_place(|| folder::write(self.path("env"), &variables))?)

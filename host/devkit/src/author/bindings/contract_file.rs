@@ -1,9 +1,10 @@
-//! `contract.toml`: a project's contract, and the arguments with which tests deploy it.
+//! `contract.toml`: a project's contract, and how tests deploy it.
 
 use std::path::{Path, PathBuf};
 
 use alloy_json_abi::Param;
 use eigenshift_env::files::{file_error, read_text};
+use eigenshift_types::Amount;
 use serde::Deserialize;
 
 use super::{Artifact, BindingsError};
@@ -23,6 +24,26 @@ pub struct ContractFile {
     pub artifact: PathBuf,
     /// The constructor's arguments, not yet checked against its types.
     pub constructor: Option<Vec<toml::Value>>,
+    #[serde(default)]
+    pub before: Vec<SetupTable>,
+    #[serde(default)]
+    pub after: Vec<SetupTable>,
+}
+
+/// A deployment or a call, before or after the contract is deployed.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetupTable {
+    /// Names the contract that the entry deploys, or whose address its call returns.
+    pub name: Option<String>,
+    /// The compiler's JSON of that contract, relative to the project's folder.
+    pub artifact: Option<PathBuf>,
+    pub to: Option<String>,
+    pub call: Option<String>,
+    #[serde(default)]
+    pub args: Vec<toml::Value>,
+    #[serde(default, with = "eigenshift_config::text")]
+    pub value: Amount,
 }
 
 impl ContractFile {

@@ -25,7 +25,7 @@ use eigenshift_env::files::{file_io_error, read_text};
 use eigenshift_plugin::base::EmbeddedSchema;
 
 use super::template::{Language, SDK_FOLDER, has_sdk_before_0_5};
-pub use contract_file::{CHECKER, CONTRACT_FILE, ContractFile};
+pub use contract_file::{CHECKER, CONTRACT_FILE, ContractFile, SetupTable};
 pub use eigenshift_artifact::{ANSWER, Artifact, ArtifactError};
 pub use error::BindingsError;
 use model::Model;

@@ -1,11 +1,14 @@
 //! Encodes TOML values as the arguments of a function or a constructor.
 
+use std::collections::BTreeMap;
+
 use alloy_dyn_abi::{DynSolType, DynSolValue, Specifier};
 use alloy_json_abi::Param;
+use alloy_primitives::Address;
 use eigenshift_config::{ValueError, verify_checksums};
 use toml::Value;
 
-use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, SENDER};
+use super::{CHECKER_ADDRESS, CONTRACT, CONTRACT_ADDRESS, SENDER};
 use crate::author::bindings::CHECKER;
 
 /// Why values do not suit the parameters.
@@ -19,6 +22,47 @@ pub enum ArgumentError {
     Abi(String),
     #[error(transparent)]
     Checksum(#[from] ValueError),
+    #[error(
+        "{word:.80} names no address at this point: write one of {known}, or move the entry that needs it further down"
+    )]
+    UnknownName { word: String, known: String },
+}
+
+/// The addresses that words such as `$sender` stand for.
+#[derive(Clone, Debug)]
+pub struct Names(BTreeMap<String, Address>);
+
+impl Names {
+    /// What is known before a launch, which chooses the addresses of the checker and the contract.
+    pub fn before_launch() -> Self {
+        Self(BTreeMap::from([("$sender".to_owned(), SENDER)]))
+    }
+
+    pub fn launched(mut self, checker: Address, contract: Address) -> Self {
+        self.insert(CHECKER, checker);
+        self.insert(CONTRACT, contract);
+        self
+    }
+
+    /// Adds the addresses of `plugin test` and `dev`.
+    pub fn launched_in_test(self) -> Self {
+        self.launched(CHECKER_ADDRESS, CONTRACT_ADDRESS)
+    }
+
+    pub(super) fn insert(&mut self, word: &str, address: Address) {
+        self.0.insert(word.to_owned(), address);
+    }
+
+    pub fn get(&self, word: &str) -> Option<Address> {
+        self.0.get(word).copied()
+    }
+
+    pub(super) fn resolve(&self, word: &str) -> Result<Address, ArgumentError> {
+        self.get(word).ok_or_else(|| ArgumentError::UnknownName {
+            word: word.to_owned(),
+            known: self.0.keys().map(String::as_str).collect::<Vec<_>>().join(", "),
+        })
+    }
 }
 
 /// Lists parameters as in Solidity.
@@ -31,33 +75,33 @@ pub(super) fn types(params: &[Param]) -> Result<Vec<DynSolType>, ArgumentError> 
     params.iter().map(|param| param.resolve().map_err(|_| ArgumentError::Abi(param.ty.clone()))).collect()
 }
 
-pub(super) fn encode(params: &[Param], values: &[Value]) -> Result<Vec<u8>, ArgumentError> {
-    Ok(tuple(params, values)?.abi_encode_params())
+pub(super) fn encode(params: &[Param], values: &[Value], names: &Names) -> Result<Vec<u8>, ArgumentError> {
+    Ok(tuple(params, values, names)?.abi_encode_params())
 }
 
 /// Encodes values that are separated by commas.
-pub(super) fn encode_text(params: &[Param], text: &str) -> Result<Vec<u8>, ArgumentError> {
+pub(super) fn encode_text(params: &[Param], text: &str, names: &Names) -> Result<Vec<u8>, ArgumentError> {
     if params.len() == 1 {
-        return encode(params, &[Value::from(text)]);
+        return encode(params, &[Value::from(text)], names);
     }
     let all = Value::String(format!("({text})"));
-    Ok(convert(&DynSolType::Tuple(types(params)?), params, &all)?.abi_encode_params())
+    Ok(convert(&DynSolType::Tuple(types(params)?), params, &all, names)?.abi_encode_params())
 }
 
-fn tuple(fields: &[Param], values: &[Value]) -> Result<DynSolValue, ArgumentError> {
+fn tuple(fields: &[Param], values: &[Value], names: &Names) -> Result<DynSolValue, ArgumentError> {
     if fields.len() != values.len() {
         return Err(ArgumentError::Fields(declarations(fields)));
     }
     let typed = types(fields)?.into_iter().zip(fields).zip(values);
-    let converted = typed.map(|((kind, field), value)| convert(&kind, &field.components, value));
+    let converted = typed.map(|((kind, field), value)| convert(&kind, &field.components, value, names));
     converted.collect::<Result<Vec<_>, _>>().map(DynSolValue::Tuple)
 }
 
 /// `fields` are those of the struct that `kind` is, or is an array of.
-fn convert(kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolValue, ArgumentError> {
+fn convert(kind: &DynSolType, fields: &[Param], value: &Value, names: &Names) -> Result<DynSolValue, ArgumentError> {
     let mismatch = || ArgumentError::Type { value: value.to_string(), expected: kind.to_string() };
     let list = |item: &DynSolType, values: &[Value]| {
-        values.iter().map(|value| convert(item, fields, value)).collect::<Result<Vec<_>, _>>()
+        values.iter().map(|value| convert(item, fields, value, names)).collect::<Result<Vec<_>, _>>()
     };
     match (kind, value) {
         (DynSolType::Bool, Value::Boolean(flag)) => Ok(DynSolValue::Bool(*flag)),
@@ -65,9 +109,9 @@ fn convert(kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolV
             kind.coerce_str(&number.to_string()).map_err(|_| mismatch())
         }
         (DynSolType::String, Value::String(text)) => Ok(DynSolValue::String(text.clone())),
-        (DynSolType::Address, Value::String(word)) if word == CHECKER => Ok(CHECKER_ADDRESS.into()),
-        (DynSolType::Address, Value::String(word)) if word == "$contract" => Ok(CONTRACT_ADDRESS.into()),
-        (DynSolType::Address, Value::String(word)) if word == "$sender" => Ok(SENDER.into()),
+        (DynSolType::Address, Value::String(word)) if word.starts_with('$') => {
+            names.resolve(word).map(DynSolValue::Address)
+        }
         (_, Value::String(text)) => {
             verify_checksums(&kind.to_string(), text)?;
             kind.coerce_str(text).map_err(|_| mismatch())
@@ -76,13 +120,13 @@ fn convert(kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolV
         (DynSolType::FixedArray(item, length), Value::Array(values)) if values.len() == *length => {
             list(item, values).map(DynSolValue::FixedArray)
         }
-        (DynSolType::Tuple(_), Value::Array(values)) => tuple(fields, values),
+        (DynSolType::Tuple(_), Value::Array(values)) => tuple(fields, values, names),
         (DynSolType::Tuple(_), Value::Table(table)) => {
             let values: Vec<Value> = fields.iter().filter_map(|field| table.get(&field.name).cloned()).collect();
             if values.len() != table.len() {
                 return Err(ArgumentError::Fields(declarations(fields)));
             }
-            tuple(fields, &values)
+            tuple(fields, &values, names)
         }
         _ => Err(mismatch()),
     }

@@ -25,11 +25,11 @@ use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::diagnosis::Simulator;
-use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, SENDER, advance, sender};
+use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, Names, Phase, SENDER, advance, sender};
 use crate::author::error::AuthorError;
 use crate::author::tasks::{QuestionCall, RecordedTask};
 
-/// Leaves enough blocks for the setup, which takes one for each transaction.
+/// Leaves enough blocks for the deployments, and for the entries of `contract.toml`.
 const QUESTION_BLOCK: u64 = 100;
 
 /// The operator has stake in the quorums below this number.
@@ -50,12 +50,33 @@ pub enum AskError {
     Deploy(ChainError),
     #[error("the question failed: {0}; check `args` and `value`")]
     Question(ChainError),
-    #[error("`advance()` failed: {0}; the contract needs that function, and its first step must be due at once")]
+    #[error(
+        "`advance()` failed after the question's call: {0}; the contract needs that function, and `stepInterval` must \
+         allow a step at this point. If it needs other calls first, list them under [[after]] in contract.toml"
+    )]
     Advance(ChainError),
+    #[error(
+        "the contract cannot pay for the question: {0}; fund its sponsorship with an entry [[after]] in contract.toml \
+         that has `call = \"sponsor\"`, `args = [\"1 ether\"]` and `value = \"1 ether\"`"
+    )]
+    Unsponsored(ChainError),
     #[error("the test chain: {0}")]
     Chain(#[from] ChainError),
     #[error("the test operator's key: {0}")]
     Key(#[from] DecodeError),
+}
+
+impl From<AuthorError> for AskError {
+    fn from(error: AuthorError) -> Self {
+        Self::Contract(Box::new(error))
+    }
+}
+
+/// Explains why a transaction that asks has failed. An empty sponsorship has its own fix.
+fn ask_error(error: ChainError, otherwise: fn(ChainError) -> AskError) -> AskError {
+    let hash = keccak256("SponsorshipExhausted(uint256)");
+    let is_unsponsored = matches!(&error, ChainError::Reverted(data) if data.starts_with(hash.split_at(4).0));
+    if is_unsponsored { AskError::Unsponsored(error) } else { otherwise(error) }
 }
 
 /// A clock that stands still, and randomness that is zero. The block timer fires only when the token is cancelled, so
@@ -115,28 +136,40 @@ impl TestChain {
         has_steps: bool,
     ) -> Result<(Self, Mined), AskError> {
         let request = contract.ask(call)?;
-        let deployment = contract.deployment().map_err(|error| AskError::Contract(Box::new(error)))?;
+        let (test, _) = Self::deploy(env, contract, time).await?;
+        let chain = &test.chain;
+        let wallet = sender()?;
+        while chain.head().await?.block.number + 1 < QUESTION_BLOCK {
+            chain.mine_now().await?;
+        }
+        let mut asked = test.send(&wallet, &request, 0).await.map_err(|error| ask_error(error, AskError::Question))?;
+        if has_steps && request.data != advance().data {
+            asked = test.send(&wallet, &advance(), 0).await.map_err(|error| ask_error(error, AskError::Advance))?;
+        }
+        // A certificate's reference block must be in the past.
+        chain.mine_now().await?;
+        Ok((test, asked))
+    }
+
+    /// Starts a chain with the registry, the operator, the contract and its setup.
+    pub(super) async fn deploy(env: &Env, contract: &Contract, time: u64) -> Result<(Self, Names), AskError> {
         let test = Self::start(env, time)?;
         let chain = &test.chain;
         chain.set_automine(true).await?;
         let wallet = sender()?;
         let owner = setup(chain, env, &wallet);
         let registry = deploy_registry(&owner, Curve::Bn254).await?;
+        let mut names = Names::before_launch();
+        contract.set_up(Phase::Before, chain, env, &mut names).await?;
+        let mut names = names.launched_in_test();
+        let deployment = contract.deployment_with(&names)?;
         owner.deploy(&deployment.compiled, &deployment.arguments).await.map_err(AskError::Deploy)?;
         let bls = Arc::new(SecretKey::from_bytes(Curve::Bn254, &BLS_SECRET)?);
         register_operators(&owner, registry, &[OperatorKeys { wallet: test.operator.clone(), bls }]).await?;
         let stakes: Vec<(u8, Stake)> = (1..QUORUMS).map(|quorum| (quorum, Stake::from(100))).collect();
         owner.send(registry, set_stakes_calldata(test.operator.address(), &stakes)).await?;
-        while chain.head().await?.block.number + 1 < QUESTION_BLOCK {
-            chain.mine_now().await?;
-        }
-        let mut asked = test.send(&wallet, &request, 0).await.map_err(AskError::Question)?;
-        if has_steps && request.data != advance().data {
-            asked = test.send(&wallet, &advance(), 0).await.map_err(AskError::Advance)?;
-        }
-        // A certificate's reference block must be in the past.
-        chain.mine_now().await?;
-        Ok((test, asked))
+        contract.set_up(Phase::After, chain, env, &mut names).await?;
+        Ok((test, names))
     }
 
     fn start(env: &Env, time: u64) -> Result<Self, AskError> {

@@ -27,7 +27,7 @@ fn deployment(types: &[&str], given: &[&str]) -> Result<Deployment, AuthorError>
     let text = json!({ "abi": [constructor], "bytecode": "0x60" }).to_string();
     let artifact = Artifact::parse(Path::new("A.json"), &text)?;
     let given: Vec<String> = given.iter().map(|text| (*text).to_owned()).collect();
-    Contract { artifact, constructor: Vec::new() }.with_arguments(&given).deployment()
+    Contract::new(artifact).with_arguments(&given).deployment()
 }
 
 fn question(keys: &str) -> QuestionCall {

@@ -8,11 +8,13 @@ use super::{
 };
 
 /// In Unix seconds. Recorded digests depend on it.
-const DEFAULT_TIME: u64 = 1_700_000_000;
+pub const DEFAULT_TIME: u64 = 1_700_000_000;
 
 /// The call that asks a question.
 #[derive(Clone, Debug)]
 pub struct QuestionCall {
+    /// A name from `contract.toml`, with `$`. `None` is the AVS's contract.
+    pub to: Option<String>,
     /// The function's name or signature.
     pub call: String,
     pub args: Vec<toml::Value>,
@@ -24,6 +26,7 @@ pub struct QuestionCall {
 #[serde(deny_unknown_fields)]
 struct QuestionTable {
     name: String,
+    to: Option<String>,
     call: Option<String>,
     #[serde(default)]
     args: Vec<toml::Value>,
@@ -72,7 +75,7 @@ impl TryFrom<QuestionTable> for RecordedQuestion {
             ..TaskTable::default()
         })?;
         let call = table.call.unwrap_or_else(|| "ask".to_owned());
-        let question = QuestionCall { call, args: table.args, value: table.value.0 };
+        let question = QuestionCall { to: table.to, call, args: table.args, value: table.value.0 };
         Ok(Self(RecordedTask { question: Some(question), request_text: None, ..task }))
     }
 }
