@@ -24,7 +24,7 @@ impl Fold for Plugin {
     fn step(events: &[EventLog], holders: &mut Map<Address, Holder>) -> Result<(), TaskError> {
         for event in events {
             // An error here would stop all steps, so nothing that a token can emit is one.
-            let Some(Transfer { from, to, value }) = event.decode() else { continue };
+            let Some(Transfer { from, to, value }) = event.decode_lossy() else { continue };
             update(holders, from, event.block.number, |balance| balance.saturating_sub(value))?;
             update(holders, to, event.block.number, |balance| balance.saturating_add(value))?;
         }

@@ -11,9 +11,12 @@ import (
 
 var errShort = errors.New("abi: the data is too short for its types")
 
-// A decoder reads no more bytes in total than its input has. Otherwise many offsets could point at one large value, and a
+// A decoder reads no more bytes in total than its budget. Otherwise many offsets could point at one large value, and a
 // small input could fill the memory.
-type decoder struct{ budget int }
+type decoder struct {
+	budget  int
+	isLossy bool // Accepts missing padding, and replaces invalid UTF-8.
+}
 
 func (d *decoder) take(data []byte, length int) ([]byte, error) {
 	if length > len(data) || length > d.budget {
@@ -90,7 +93,12 @@ func (d *decoder) bytes(data []byte, target operand) error {
 	if err != nil {
 		return err
 	}
-	content, err := d.take(data[wordBytes:], padded(length))
+	needed := padded(length)
+	if d.isLossy {
+		d.budget -= needed - length
+		needed = length
+	}
+	content, err := d.take(data[wordBytes:], needed)
 	switch {
 	case err != nil:
 		return err
@@ -98,6 +106,8 @@ func (d *decoder) bytes(data []byte, target operand) error {
 		target.SetBytes(bytes.Clone(content[:length]))
 	case utf8.Valid(content[:length]):
 		target.SetString(string(content[:length]))
+	case d.isLossy:
+		target.SetString(replaceInvalid(content))
 	default:
 		return errors.New("abi: a string is not UTF-8")
 	}

@@ -85,3 +85,12 @@ type Log struct {
 	TxHash  Hash
 	Index   uint32 // Within the block.
 }
+
+// Raw returns the topics and the data, for the Decode method of abi.Event.
+func (l Log) Raw() (topics [][32]byte, data []byte) {
+	topics = make([][32]byte, len(l.Topics))
+	for i, topic := range l.Topics {
+		topics[i] = topic
+	}
+	return topics, l.Data
+}

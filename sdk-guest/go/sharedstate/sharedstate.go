@@ -7,8 +7,7 @@
 //
 // avs.toml needs the table [state], a timer, the imports chain and state, and the functions advance and answer.
 //
-// To decode an event, compare its first topic with [abi.Topic]. Then pass each further topic, and the data, to
-// [abi.Decode]. To test step, call it with a map from [InMemory].
+// To decode events, use [abi.MustEvent]. To test step, call it with a map from [InMemory].
 //
 // Package state is different: it is each operator's local store.
 package sharedstate

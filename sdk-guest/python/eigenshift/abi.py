@@ -8,7 +8,7 @@
 | `T[]`, `T[3]` | `list[T]`, `Annotated[list[T], 3]` |
 | a struct | a dataclass, or `tuple[A, B]` |
 
-Create codecs and functions at module or class level: that work is done during the build, and costs no fuel.
+Create codecs, events and functions at module or class level: that work is done during the build, and costs no fuel.
 """
 
 import dataclasses
@@ -17,10 +17,11 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Annotated, Any, Generic, NoReturn, TypeVar, get_args, get_origin, get_type_hints, overload
 
-from . import _eth_abi
+from . import _eth_abi, _lossy
 from .codec import Codec
 from .errors import Malformed
 from .keccak import keccak256
+from .records import EventLog
 
 T = TypeVar("T")
 
@@ -59,6 +60,11 @@ class _Shape:
     lower: Callable[[Any], Any] = _identity
     lift: Callable[[Any], Any] = _identity
     words: _Words | None = None
+    layout: _lossy.Layout = dataclasses.field(default_factory=lambda: _lossy.BYTES)
+
+    def __post_init__(self) -> None:
+        if self.words:
+            self.layout = _lossy.words(self.words.size, self.words.unpack)
 
 
 def _refuse(name: str) -> NoReturn:
@@ -130,6 +136,7 @@ def _tuple(parts: list[_Shape], split: Callable[[Any], Sequence[Any]], join: Cal
         lambda value: [part.lower(field) for part, field in zip(parts, split(value), strict=True)],
         lambda fields: join([part.lift(field) for part, field in zip(parts, fields, strict=True)]),
         _joined(parts, split, join),
+        _lossy.struct([part.layout for part in parts], join),
     )
 
 
@@ -156,6 +163,7 @@ def _shape(kind: object, path: str = "a value") -> _Shape:
             f"{item.wire}[{detail}]",
             lambda items: list(map(item.lower, items)),
             lambda items: list(map(item.lift, items)),
+            layout=_lossy.array(item.layout, detail),
         )
     if get_origin(kind) is tuple:
         return _tuple([_shape(part, path) for part in get_args(kind)], tuple, tuple)
@@ -180,7 +188,7 @@ def _shape(kind: object, path: str = "a value") -> _Shape:
     if kind is bool and name == plain:
         return _Shape(name, name, words=_Words(_pack_bool, _unpack_bool))
     if plain and name == plain:
-        return _Shape(name, name)
+        return _Shape(name, name, layout=_lossy.STRING if kind is str else _lossy.BYTES)
     raise TypeError(f"{path} has no Solidity type; the documentation of eigenshift.abi lists the annotations")
 
 
@@ -191,7 +199,7 @@ def _prefer(words: _Words | None, general: Codec[T]) -> Codec[T]:
 
 
 def parameters(*kinds: object) -> Codec[tuple[Any, ...]]:
-    """`abi.encode(a, b, ...)`: arguments, return values, or an event's data. Decoding ignores trailing bytes."""
+    """`abi.encode(a, b, ...)`: arguments or return values. Decoding ignores trailing bytes."""
     if not kinds:
         return Codec(lambda _: b"", lambda _: ())
     shape = _tuple([_shape(kind) for kind in kinds], tuple, tuple)
@@ -221,6 +229,46 @@ def codec(kind: object) -> Codec[Any]:
 def signature_hash(name: str, *kinds: object) -> bytes:
     """An event's first topic. For a function or an error, the first four bytes are the selector."""
     return keccak256(f"{name}({','.join(_shape(kind).name for kind in kinds)})".encode())
+
+
+@dataclasses.dataclass(frozen=True)
+class Indexed:
+    """An indexed field of an event. For a string, `bytes`, list or struct, a log has only the hash, in 32 bytes."""
+
+    kind: object
+
+
+def _topic_reader(kind: object) -> Callable[[bytes], Any]:
+    shape = _shape(kind)
+    return shape.words.unpack if shape.words and not shape.name.startswith("(") else bytes
+
+
+class Event:
+    """A contract's event: `Event("Deposit", Indexed(Address), Uint256)`. `topic` is the hash of its signature.
+
+    It decodes logs by the same rules as the other languages' SDKs, in time and memory that are linear in their size.
+    """
+
+    def __init__(self, name: str, *kinds: object) -> None:
+        self.topic = signature_hash(name, *(kind.kind if isinstance(kind, Indexed) else kind for kind in kinds))
+        self._indexed = [(at, _topic_reader(kind.kind)) for at, kind in enumerate(kinds) if isinstance(kind, Indexed)]
+        self._data = _lossy.struct([_shape(kind).layout for kind in kinds if not isinstance(kind, Indexed)], _identity)
+
+    def decode(self, log: EventLog) -> tuple[Any, ...] | None:
+        """Returns the fields, or `None` if the log is another event or is malformed. Invalid UTF-8 becomes U+FFFD.
+
+        An event without fields gives `()`, so compare the result with `None`.
+        """
+        # ERC-20 and ERC-721 give `Transfer` the same signature, and differ in the number of topics.
+        if len(log.topics) != 1 + len(self._indexed) or log.topics[0] != self.topic:
+            return None
+        try:
+            fields: list[Any] = self._data.read(_lossy.Input(log.data), 0)
+            for (at, read), topic in zip(self._indexed, log.topics[1:], strict=True):
+                fields.insert(at, read(topic))
+        except Malformed:
+            return None
+        return tuple(fields)
 
 
 class Function(Generic[T]):

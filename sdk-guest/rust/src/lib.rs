@@ -51,6 +51,7 @@
 //! - [`onchain`]: implements these traits for a contract that inherits `AvsBase`.
 //! - [`codec`]: encodes requests, responses and extensions as Solidity ABI or JSON.
 //! - [`types`]: tasks, blocks, response keys, certificates.
+//! - [`EventLog::decode_lossy`] (`event`): decodes events by the same rules as the SDKs of the other languages.
 //! - [`error`]: the errors that callbacks return.
 //! - [`chain`]: reads contracts at the block of the call.
 //! - [`chains`]: reads other chains than the AVS's own.
@@ -97,6 +98,7 @@ pub mod chains;
 pub mod codec;
 pub mod config;
 pub mod error;
+mod event;
 #[doc(hidden)]
 pub mod glue;
 pub mod http;

@@ -155,6 +155,9 @@ pub struct EventLog {
 
 impl EventLog {
     /// Returns the event's fields, or `None` if it is another event, or does not have the fields of `E`.
+    ///
+    /// Prefer [`decode_lossy`](Self::decode_lossy). This function also skips an event with invalid UTF-8, and overlapping
+    /// offsets can exhaust its memory. It keeps that behaviour, because the roots of existing maps depend on it.
     #[must_use]
     pub fn decode<E: alloy_sol_types::SolEvent>(&self) -> Option<E> {
         let event = E::decode_raw_log_validate(self.topics.iter().copied(), &self.data).ok()?;

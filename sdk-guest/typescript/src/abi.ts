@@ -5,13 +5,10 @@ import { decodeAbiParameters, encodeAbiParameters } from 'viem/utils';
 import { type Address, type Hex, keccak256, toBytes, toHex, utf8 } from './bytes.js';
 import type { Codec } from './codec.js';
 import { Malformed } from './errors.js';
+import { type Parameter, readWord, reader } from './lossy.js';
+import type { EventLog } from './types.js';
 
 export type { Address, Hex };
-
-interface Parameter {
-  type: string;
-  components?: Parameter[];
-}
 
 /** How values cross to viem and back. `path` names the value in error messages. */
 interface Mapping<T> {
@@ -173,7 +170,7 @@ export function struct<T extends object>(types: Types<T>): Type<T> {
   return new Type(canonical, mapping, `(${fields.map(([name, type]) => `${type.canonical} ${name}`).join(', ')})`);
 }
 
-/** `abi.encode(a, b, ...)`, such as an event's data. Unlike a struct, it never starts with an offset to itself. */
+/** `abi.encode(a, b, ...)`. Unlike a struct, it never starts with an offset to itself. */
 export function parameters<T extends object>(types: Types<T>): Codec<T> {
   const tuple = struct(types);
   if (countWords(tuple.mapping.parameter)) return tuple;
@@ -187,6 +184,62 @@ export function parameters<T extends object>(types: Types<T>): Codec<T> {
 
 /** The first topic of an event: `abi.topic('Deposit(address,uint256)')`. */
 export const topic = (signature: string): Hex => keccak256(utf8(signature));
+
+/** An indexed field of an event. */
+export interface Indexed<T> {
+  readonly canonical: string;
+  readonly inTopic: Type<T>;
+}
+
+/** An indexed field of one word. */
+export function indexed<T>(type: Type<T>): Indexed<T> {
+  const { parameter } = type.mapping;
+  if (parameter.components || !countWords(parameter)) throw new RangeError(`use abi.hashed for ${type.canonical}`);
+  return { canonical: type.canonical, inTopic: type };
+}
+
+/** An indexed string, `bytes`, array or struct. A log has only its hash. */
+export const hashed = ({ canonical }: Type<unknown>): Indexed<Hex> => ({ canonical, inTopic: fixedBytes(32) });
+
+export interface Event<T> {
+  /** The hash of the signature. */
+  readonly topic: Hex;
+  /** Returns `undefined` if the log is another event or is malformed. Invalid UTF-8 becomes U+FFFD. */
+  decode(log: Pick<EventLog, 'topics' | 'data'>): T | undefined;
+}
+
+/**
+ * Decodes logs by the same rules as the SDKs of the other languages, in time and memory that are linear in their size:
+ * `abi.event('Deposit', { account: abi.indexed(abi.address), amount: abi.uint(256) })`.
+ */
+export function event<T extends object>(name: string, types: { [K in keyof T]: Type<T[K]> | Indexed<T[K]> }): Event<T> {
+  const fields = Object.entries<Type<unknown> | Indexed<unknown>>(types);
+  const first = topic(`${name}(${fields.map(([, type]) => type.canonical).join()})`);
+  const inTopics = fields.flatMap(([key, type]) => ('inTopic' in type ? [{ key, ...type.inTopic.mapping }] : []));
+  const inData = fields.flatMap(([key, type]) => ('inTopic' in type ? [] : [{ key, ...type.mapping }]));
+  const read = reader(inData.map((field) => field.parameter));
+  return {
+    topic: first,
+    decode({ topics, data }) {
+      // ERC-20 and ERC-721 give `Transfer` the same signature, and differ in the number of topics.
+      if (topics[0] !== first || topics.length !== 1 + inTopics.length) return undefined;
+      try {
+        const result: Record<string, unknown> = {};
+        const values = read(data);
+        inTopics.forEach(({ key, lift, parameter }, i) => {
+          result[key] = lift(readWord(parameter.type, topics[1 + i]), key);
+        });
+        inData.forEach(({ key, lift }, i) => {
+          result[key] = lift(values[i], key);
+        });
+        return result as T;
+      } catch (error) {
+        if (error instanceof Malformed) return undefined;
+        throw error;
+      }
+    },
+  };
+}
 
 /** Returns an encoder of a function's calldata: `abi.call('balanceOf', abi.address)(owner)`. */
 export function call<A extends unknown[]>(name: string, ...types: Types<A>): (...values: A) => Uint8Array {

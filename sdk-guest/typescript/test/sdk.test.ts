@@ -2,6 +2,7 @@
 
 import './abi.js';
 import './combine.js';
+import './events.js';
 import './host.js';
 import './onchain.js';
 import './plugin.js';

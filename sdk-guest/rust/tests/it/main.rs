@@ -4,6 +4,7 @@
 
 mod chains;
 mod codecs;
+mod events;
 mod http;
 mod lifecycle;
 mod observe;

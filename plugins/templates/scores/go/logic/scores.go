@@ -2,7 +2,6 @@
 package logic
 
 import (
-	"errors"
 	"math/big"
 
 	"eigenshift/abi"
@@ -14,8 +13,11 @@ import (
 type Scores = sharedstate.Map[avs.Address, *big.Int]
 
 var (
-	awarded = abi.Topic("Awarded(address,uint128)")
-	halved  = abi.Topic("Halved()")
+	awarded = abi.MustEvent[struct {
+		Account avs.Address `event:"indexed"`
+		Points  *big.Int    `sol:"uint128"`
+	}]("Awarded")
+	halved = abi.MustEvent[struct{}]("Halved")
 )
 
 // Step does the AVS's work. Change this function first. The host chooses how many events a call gets, so the scores
@@ -23,10 +25,9 @@ var (
 func Step(events []avs.Log, scores *Scores) error {
 	for _, event := range events {
 		var err error
-		switch {
-		case len(event.Topics) == 2 && event.Topics[0] == awarded:
-			err = award(event, scores)
-		case len(event.Topics) == 1 && event.Topics[0] == halved:
+		if fields, ok := awarded.Decode(event); ok {
+			err = award(scores, fields.Account, fields.Points)
+		} else if _, ok := halved.Decode(event); ok {
 			err = halve(scores)
 		}
 		if err != nil {
@@ -36,13 +37,7 @@ func Step(events []avs.Log, scores *Scores) error {
 	return nil
 }
 
-func award(event avs.Log, scores *Scores) error {
-	var account avs.Address
-	var points *big.Int
-	// Each indexed field is a topic. The data has the other fields.
-	if err := errors.Join(abi.Decode(event.Topics[1][:], &account), abi.Decode(event.Data, &points)); err != nil {
-		return err
-	}
+func award(scores *Scores, account avs.Address, points *big.Int) error {
 	score, ok, err := scores.Get(account)
 	if err != nil {
 		return err

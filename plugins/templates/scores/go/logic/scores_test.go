@@ -16,7 +16,7 @@ var (
 )
 
 func awardedEvent(account avs.Address, points uint64) avs.Log {
-	return avs.Log{Topics: []avs.Hash{awarded, avs.Hash(abi.MustEncode(account))}, Data: abi.MustEncode(points)}
+	return avs.Log{Topics: []avs.Hash{awarded.Topic, avs.Hash(abi.MustEncode(account))}, Data: abi.MustEncode(points)}
 }
 
 func expect(t *testing.T, want map[avs.Address]uint64, events ...avs.Log) {
@@ -40,10 +40,11 @@ func TestPointsAddUpAndAScoreOfZeroIsNotStored(t *testing.T) {
 }
 
 func TestHalvingRoundsDownAndRemovesScoresOfZero(t *testing.T) {
-	halving := avs.Log{Topics: []avs.Hash{halved}}
+	halving := avs.Log{Topics: []avs.Hash{halved.Topic}}
 	expect(t, map[avs.Address]uint64{bob: 3}, awardedEvent(alice, 1), awardedEvent(bob, 7), halving)
 }
 
-func TestOtherEventsAreIgnored(t *testing.T) {
-	expect(t, nil, avs.Log{}, avs.Log{Topics: []avs.Hash{abi.Topic("Paused()")}})
+func TestOtherAndMalformedEventsAreIgnored(t *testing.T) {
+	withoutData := avs.Log{Topics: awardedEvent(alice, 1).Topics}
+	expect(t, nil, withoutData, avs.Log{}, avs.Log{Topics: []avs.Hash{abi.Topic("Paused()")}})
 }

@@ -7,10 +7,9 @@ from eigenshift import EventLog, StateMap, abi, onchain
 
 Points = Annotated[int, "uint128"]
 
-AWARDED = abi.signature_hash("Awarded", abi.Address, Points)
-HALVED = abi.signature_hash("Halved")
+AWARDED = abi.Event("Awarded", abi.Indexed(abi.Address), Points)
+HALVED = abi.Event("Halved")
 ADDRESS = abi.codec(abi.Address)
-AWARDED_DATA = abi.parameters(Points)  # the fields that are not indexed
 
 
 class Plugin(onchain.SharedState[bytes, int]):
@@ -21,11 +20,10 @@ class Plugin(onchain.SharedState[bytes, int]):
 
     def step(self, events: list[EventLog], state: StateMap[bytes, int]) -> None:
         for event in events:
-            if event.topics[:1] == [AWARDED]:
-                account = ADDRESS.decode(event.topics[1])
-                (points,) = AWARDED_DATA.decode(event.data)
+            if (award := AWARDED.decode(event)) is not None:
+                account, points = award
                 set_score(state, account, state.get(account, 0) + points)
-            elif event.topics[:1] == [HALVED]:
+            elif HALVED.decode(event) is not None:
                 for account, score in state.items():
                     set_score(state, account, score // 2)
 

@@ -18,10 +18,10 @@ impl Fold for Plugin {
     /// Applies the contract's next events to the scores. All operators must get the same result.
     fn step(events: &[EventLog], scores: &mut Map<Address, U256>) -> Result<(), TaskError> {
         for event in events {
-            if let Some(Awarded { account, points }) = event.decode() {
+            if let Some(Awarded { account, points }) = event.decode_lossy() {
                 let score = scores.get(&account)?.unwrap_or_default();
                 set_score(scores, account, score + U256::from(points))?;
-            } else if event.decode::<Halved>().is_some() {
+            } else if event.decode_lossy::<Halved>().is_some() {
                 for entry in scores.scan() {
                     let (account, score) = entry?;
                     set_score(scores, account, score >> 1)?;

@@ -1,10 +1,8 @@
-import { type Address, type StateMap, abi, sharedState, toBytes } from 'eigenshift';
+import { type Address, type StateMap, abi, sharedState } from 'eigenshift';
 import { contract } from './bindings.js';
 
-export const AWARDED = abi.topic('Awarded(address,uint128)');
-export const HALVED = abi.topic('Halved()');
-/** The fields of `Awarded` that are not indexed. */
-export const AWARDED_DATA = abi.parameters({ points: abi.uint(128) });
+export const AWARDED = abi.event('Awarded', { account: abi.indexed(abi.address), points: abi.uint(128) });
+export const HALVED = abi.event('Halved', {});
 
 export default sharedState(contract, {
   key: abi.address,
@@ -12,12 +10,11 @@ export default sharedState(contract, {
 
   // Applies the contract's next events to the scores. All operators must get the same result.
   step(events, scores) {
-    for (const { topics, data } of events) {
-      if (topics[0] === AWARDED) {
-        const account = abi.address.decode(toBytes(topics[1]));
-        const { points } = AWARDED_DATA.decode(data);
-        setScore(scores, account, (scores.get(account) ?? 0n) + points);
-      } else if (topics[0] === HALVED) {
+    for (const event of events) {
+      const award = AWARDED.decode(event);
+      if (award) {
+        setScore(scores, award.account, (scores.get(award.account) ?? 0n) + award.points);
+      } else if (HALVED.decode(event)) {
         for (const [account, score] of scores) setScore(scores, account, score / 2n);
       }
     }
