@@ -96,6 +96,13 @@ pub struct Shape {
     pub has_providers: bool,
 }
 
+impl Shape {
+    /// Whether all releases end their steps only between transactions.
+    pub const fn has_whole_transactions(self) -> bool {
+        self.seed % 3 == 2
+    }
+}
+
 /// What the logic of all operators shares with the run.
 #[derive(Default)]
 pub struct Notebook {
@@ -156,6 +163,8 @@ impl Folder {
             bytes: ballast + if starts_small && serial == 0 { 300 } else { 1000 },
             events_per_step: dice.below(9) as u32 + if has_providers { 32 } else { 4 },
             blocks_per_step: 20 + dice.below(60),
+            whole_transactions: host.shape.has_whole_transactions(),
+            timestamps: false,
             filters: vec![filter(Written::SIGNATURE_HASH), filter(Erased::SIGNATURE_HASH)],
         };
         let chain = host.reader.as_ref().map_or(&host.chain, |reader| &reader.for_steps);
@@ -239,8 +248,7 @@ impl Callbacks for Folder {
         let host = self.host.as_ref();
         let folded: Mutex<Vec<EventLog>> = Mutex::default();
         let response = self.state.step(task, async |events, map| {
-            folded.lock().extend_from_slice(events);
-            self.fold(events, map)
+            self.fold(events, map).inspect(|_| folded.lock().extend_from_slice(events))
         });
         let response = response.await;
         let Some(reader) = &host.reader else { return Ok(vec![response?]) };

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::map::{Entry, Map, entry_bytes, is_valid};
+use crate::step::Timestamps;
 use crate::tree::leaf;
 use crate::{MAX_BYTES, MAX_KEY_BYTES, MAX_KEYS, MAX_VALUE_BYTES};
 
@@ -19,19 +20,20 @@ pub enum SetError {
     Full,
 }
 
-/// A map with uncommitted changes.
+/// A map with uncommitted changes: all that a call of `step` can read besides its events. Clones share the changes until one writes.
 #[derive(Clone)]
 pub struct Draft {
     base: Arc<Map>,
     /// New and replaced entries.
-    changes: BTreeMap<Vec<u8>, Vec<u8>>,
+    changes: Arc<BTreeMap<Vec<u8>, Vec<u8>>>,
     /// The numbers of the base's removed and replaced entries, as ranges from start to exclusive end. Ranges never touch, so a scan
     /// skips at most one for each entry that it returns. No fuel would pay for skipping them one by one.
-    hidden: BTreeMap<usize, usize>,
+    hidden: Arc<BTreeMap<usize, usize>>,
     /// The size of the resulting file.
     bytes: usize,
     keys: usize,
     max_bytes: u64,
+    pub(crate) timestamps: Option<Arc<Timestamps>>,
 }
 
 impl Draft {
@@ -42,12 +44,19 @@ impl Draft {
         let keys = base.key_count();
         Self {
             base,
-            changes: BTreeMap::new(),
-            hidden: BTreeMap::new(),
+            changes: Arc::default(),
+            hidden: Arc::default(),
             bytes,
             keys,
             max_bytes: max_bytes.min(MAX_BYTES),
+            timestamps: None,
         }
+    }
+
+    /// Those of the current call's events. `None` without [`Settings::timestamps`](crate::Settings::timestamps).
+    #[must_use]
+    pub fn timestamps(&self) -> Option<&Timestamps> {
+        self.timestamps.as_deref()
     }
 
     #[must_use]
@@ -75,10 +84,11 @@ impl Draft {
         if let Some((number, _)) = self.find_unchanged(&key) {
             self.hide(number);
         }
+        let changes = Arc::make_mut(&mut self.changes);
         if let Some(value) = value {
-            self.changes.insert(key, value);
+            changes.insert(key, value);
         } else {
-            self.changes.remove(&key);
+            changes.remove(&key);
         }
         Ok(())
     }
@@ -110,10 +120,11 @@ impl Draft {
     }
 
     fn hide(&mut self, number: usize) {
-        let end = self.hidden.remove(&(number + 1)).unwrap_or(number + 1);
-        let touching = self.hidden.range(..number).next_back().filter(|(_, end)| **end == number);
+        let hidden = Arc::make_mut(&mut self.hidden);
+        let end = hidden.remove(&(number + 1)).unwrap_or(number + 1);
+        let touching = hidden.range(..number).next_back().filter(|(_, end)| **end == number);
         let start = touching.map_or(number, |(start, _)| *start);
-        self.hidden.insert(start, end);
+        hidden.insert(start, end);
     }
 
     /// Like [`Draft::scan`]. An unchanged entry comes with its number in the base.

@@ -7,25 +7,28 @@
 //! # Layout
 //! - `map`: one immutable version, its file format and its proofs. `tree`: the Merkle tree.
 //! - `draft`: a step's changes, within the limits.
-//! - `step`: the contract's types, and which events belong to a step.
+//! - `step`: the contract's types, and which events belong to a step. `calls`: how the plugin gets them.
 //!
 //! # Guarantees
 //! - A map has exactly one file and one root, whatever changes led to it.
 //! - The root is that of OpenZeppelin's `StandardMerkleTree.of(entries, ["bytes", "bytes"])`, or zero for the empty map.
 //! - Consecutive pages hold each event once, and in order. They do not depend on the ranges in which events are read.
+//! - With [`Settings::whole_transactions`], no page ends between two selected events of a transaction.
 //! - Whether a change is refused does not depend on where pages end.
 //!
 //! # Not here
 //! Files, chain reads and downloads (`eigenshift-engine`), and the plugin's import (`eigenshift-plugin`).
 
+mod calls;
 mod draft;
 mod map;
 mod step;
 mod tree;
 
+pub use calls::Calls;
 pub use draft::{Draft, SetError};
 pub use map::{FileError, Map};
-pub use step::{Checkpoint, MAX_PAGE_BYTES, Page, Settings, Step, sharedStateCall};
+pub use step::{Checkpoint, MAX_PAGE_BYTES, Page, Settings, Step, Timestamps, sharedStateCall};
 pub use tree::is_proof;
 
 /// Maximum size of a map's file.

@@ -1,15 +1,23 @@
 //! What `SharedState.sol` asks, and which events answer it.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use alloy_sol_types::SolValue;
 use eigenshift_types::logic::EventFilter;
-use eigenshift_types::{Address, B256, Bytes, EventLog};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 
-/// A page ends with the event that reaches this size.
+/// A page is full, and a call's events end, with the event that reaches this size.
 pub const MAX_PAGE_BYTES: usize = 4 << 20;
 /// What an event counts besides its topics and data.
 const EVENT_BYTES: usize = 128;
+
+/// Blocks by their numbers, each with its Unix time in seconds.
+pub type Timestamps = BTreeMap<u64, (BlockRef, u64)>;
+
+pub(crate) fn bytes_of(event: &EventLog) -> usize {
+    EVENT_BYTES + 32 * event.topics.len() + event.data.len()
+}
 
 alloy_sol_types::sol! {
     /// The map has `root` after all events before the log `nextLog` of the block `nextBlock`.
@@ -49,6 +57,10 @@ pub struct Settings {
     pub bytes: u64,
     pub events_per_step: u32,
     pub blocks_per_step: u64,
+    /// Whether a full page also takes the remaining events of its last transaction.
+    pub whole_transactions: bool,
+    /// Whether `step` may read the timestamps of its events' blocks.
+    pub timestamps: bool,
     pub filters: Vec<EventFilter>,
 }
 
@@ -62,6 +74,11 @@ pub struct Page {
     next: (u64, u32),
     /// The page has nothing more from this block on.
     end_block: u64,
+    pub(crate) whole_transactions: bool,
+    /// Misses do not lower it: after an outage, a large transaction would otherwise take one call for each event.
+    pub(crate) events_per_call: usize,
+    /// Those that are known so far. `None` if the plugin gets none.
+    pub(crate) timestamps: Option<Timestamps>,
 }
 
 impl Page {
@@ -76,6 +93,9 @@ impl Page {
             max_events: halved(settings.events_per_step.into()) as usize,
             next: (step.start.nextBlock, step.start.nextLog),
             end_block: step.start.nextBlock.saturating_add(halved(settings.blocks_per_step)).min(asked_block),
+            whole_transactions: settings.whole_transactions,
+            events_per_call: settings.events_per_step as usize,
+            timestamps: settings.timestamps.then(Timestamps::new),
         }
     }
 
@@ -91,15 +111,46 @@ impl Page {
         let last_block = last_block.min(*unread.end());
         let wanted = self.next..=(last_block, u32::MAX);
         for event in events.into_iter().filter(|event| wanted.contains(&(event.block.number, event.index))) {
-            self.bytes += EVENT_BYTES + 32 * event.topics.len() + event.data.len();
+            if self.is_full() && event.block.number > self.next.0 {
+                break;
+            }
+            if self.is_full() && self.events.last().is_some_and(|last| last.tx != event.tx) {
+                self.end_block = self.next.0;
+                return;
+            }
+            self.bytes += bytes_of(&event);
             self.next = (event.block.number, event.index.saturating_add(1));
             self.events.push(event);
-            if self.events.len() >= self.max_events || self.bytes >= MAX_PAGE_BYTES {
+            if self.is_full() && !self.whole_transactions {
                 self.end_block = self.next.0;
                 return;
             }
         }
-        self.next = self.next.max((last_block + 1, 0));
+        if self.is_full() {
+            // The last transaction's block has no further events.
+            self.end_block = self.next.0 + 1;
+        }
+        self.next = self.next.max((self.end_block.min(last_block + 1), 0));
+    }
+
+    const fn is_full(&self) -> bool {
+        self.events.len() >= self.max_events || self.bytes >= MAX_PAGE_BYTES
+    }
+
+    /// The blocks for which the page still needs [`Page::add_timestamp`], in order. Each has at least one of its events.
+    #[must_use]
+    pub fn missing_timestamps(&self) -> Vec<BlockRef> {
+        let Some(known) = &self.timestamps else { return Vec::new() };
+        let mut blocks: Vec<BlockRef> =
+            self.events.iter().map(|event| event.block).filter(|block| !known.contains_key(&block.number)).collect();
+        blocks.dedup();
+        blocks
+    }
+
+    pub fn add_timestamp(&mut self, block: BlockRef, timestamp: u64) {
+        if let Some(known) = &mut self.timestamps {
+            known.insert(block.number, (block, timestamp));
+        }
     }
 
     #[must_use]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use eigenshift_state::{Draft, Timestamps};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, CollectTree, EventLog};
 use tokio::runtime::Handle;
@@ -344,6 +345,14 @@ impl CallState {
     }
 }
 
+/// What `header` returns in `step`. The node has read these headers before the call, so no limit on reads or host calls applies.
+fn event_header(timestamps: &Timestamps, at: Option<u64>) -> Result<wit::BlockHeader, wit::ChainError> {
+    let (block, timestamp) = at.and_then(|number| timestamps.get(&number)).ok_or_else(|| {
+        invalid("`step` gets only the headers of its events: pass an event's block number".to_owned())
+    })?;
+    Ok(wit::BlockHeader { block: from_block(block), timestamp: *timestamp })
+}
+
 /// The result of a chain read. The outer error aborts the plugin call; the inner error is returned to the guest.
 type Read<T> = wasmtime::Result<Result<T, wit::ChainError>>;
 
@@ -365,7 +374,14 @@ impl wit::Host for CallState {
     }
 
     async fn header(&mut self, at: Option<u64>) -> Read<wit::BlockHeader> {
+        if let Some(timestamps) = self.draft.as_ref().and_then(Draft::timestamps) {
+            return Ok(event_header(timestamps, at));
+        }
         self.count_host_call()?;
+        if self.draft.is_some() {
+            self.log.hint.set("`step` read a header: set `timestamps = true` under [state] in avs.toml");
+            return Ok(Err(wit::ChainError::AccessDenied));
+        }
         Ok(self.chain_header(None, at).await)
     }
 }

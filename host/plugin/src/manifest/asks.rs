@@ -143,6 +143,9 @@ impl Manifest {
             asks.push(limit("state.bytes", state.bytes));
             asks.push(limit("state.events-per-step", state.events_per_step.into()));
             asks.push(limit("state.blocks-per-step", state.blocks_per_step));
+            if state.timestamps {
+                asks.push(permission("the header of each block with events for shared state".to_owned()));
+            }
         }
         asks
     }

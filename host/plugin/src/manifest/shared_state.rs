@@ -22,6 +22,12 @@ pub struct StateTable {
     /// Maximum number of blocks that one step reads. Each expired step halves it for the next one.
     #[serde(with = "Number::<1, 100_000>")]
     pub blocks_per_step: u64,
+    /// Whether steps end only between transactions, so that no root describes half of one. A step may then have more events than
+    /// `events-per-step`, and call `step` several times. Nodes of release 0.5 refuse this key.
+    pub whole_transactions: bool,
+    /// Whether `step` may read the headers of its events' blocks, for their timestamps. It costs each operator one request for each
+    /// block with events. Nodes of release 0.5 refuse this key.
+    pub timestamps: bool,
     /// The events that `step` gets. A new version's filters apply from the contract's checkpoint on.
     #[serde(deserialize_with = "entries::<16, _, _>")]
     #[cfg_attr(feature = "schema", schemars(length(min = 1, max = 16)))]
@@ -30,7 +36,14 @@ pub struct StateTable {
 
 impl Default for StateTable {
     fn default() -> Self {
-        Self { bytes: 8 * MIB, events_per_step: 2_000, blocks_per_step: 10_000, events: Vec::new() }
+        Self {
+            bytes: 8 * MIB,
+            events_per_step: 2_000,
+            blocks_per_step: 10_000,
+            whole_transactions: false,
+            timestamps: false,
+            events: Vec::new(),
+        }
     }
 }
 
@@ -58,6 +71,8 @@ impl StateTable {
             bytes: self.bytes,
             events_per_step: self.events_per_step,
             blocks_per_step: self.blocks_per_step,
+            whole_transactions: self.whole_transactions,
+            timestamps: self.timestamps,
             filters: self.events.iter().map(filter).collect(),
         }
     }

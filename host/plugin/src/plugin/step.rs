@@ -1,4 +1,4 @@
-//! Keep a whole step within the budget: reading its events, the plugin's call, and the commit.
+//! Keep a whole step within the budget: reading its events, the plugin's calls, and the commit.
 
 use std::sync::Arc;
 

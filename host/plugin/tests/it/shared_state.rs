@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest, Plugin};
-use eigenshift_state::{Draft, MAX_BYTES};
+use eigenshift_state::{Calls, Draft, MAX_BYTES, Page, Step};
 use eigenshift_testing::components;
 use eigenshift_testing::sandbox::fixtures::{BLOCK, host, service, until};
-use eigenshift_testing::sandbox::guest::manifest;
+use eigenshift_testing::sandbox::guest::{Guest, IMPORT_HEADER, manifest, result};
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{Address, B256, Bundle, Bytes, EventLog, U256, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, EventLog, U256, keccak256};
 
 const EVENTS: &str = "[[state.events]]\naddress = \"service-manager\"\n";
 
@@ -58,6 +58,9 @@ fn higher_limits_and_wider_filters_need_approval() {
     assert_eq!(narrow.asks_beyond(&wide), []);
     let asks: Vec<String> = wide.asks_beyond(&narrow).iter().map(ToString::to_string).collect();
     assert_eq!(asks, ["shared state from every event of the service manager", "state.bytes = 8388608"]);
+    let timed = parse(&format!("[state]\ntimestamps = true\nwhole-transactions = true\n{EVENTS}")).unwrap();
+    let asks: Vec<String> = timed.asks_beyond(&wide).iter().map(ToString::to_string).collect();
+    assert_eq!(asks, ["the header of each block with events for shared state"]);
 }
 
 #[tokio::test]
@@ -104,4 +107,62 @@ async fn one_event_may_change_more_entries_than_other_callbacks_have_host_calls(
     (0..ACCOUNTS).for_each(|account| draft.set(word(account).to_vec(), Some(word(4).to_vec())).unwrap());
     let halved = plugin.step(&service(), &[event(vec![keccak256("Halved()")], Bytes::new())], draft).await.unwrap();
     assert_eq!(halved.scan(&[]).filter(|(_, value)| *value == word(2).as_slice()).count(), ACCOUNTS as usize);
+}
+
+/// Folds one page as a node does. A block's timestamp is 12 times its number.
+async fn fold(plugin: &Plugin, events: Vec<EventLog>) -> Result<Draft, CallError> {
+    let settings = plugin.manifest().state.as_ref().unwrap().settings(Address::ZERO);
+    let mut page = Page::new(&Step::default(), 100, &settings);
+    page.add(events, 99);
+    for block in page.missing_timestamps() {
+        page.add_timestamp(block, 12 * block.number);
+    }
+    let mut calls = Calls::new(&page, Draft::new(Arc::default(), MAX_BYTES));
+    while let Some((events, draft)) = calls.next_call() {
+        let folded = plugin.step(&service(), events, draft).await;
+        calls.record(folded)?;
+    }
+    Ok(calls.into_draft())
+}
+
+fn placed(event: EventLog, number: u64, index: u32) -> EventLog {
+    EventLog { block: BlockRef { number, hash: B256::ZERO }, index, ..event }
+}
+
+#[tokio::test]
+async fn the_template_folds_a_transaction_that_exceeds_a_step_and_a_calls_fuel() {
+    let events: Vec<_> = (0..2_500).map(|index| placed(award(1), 1, index)).collect();
+    let ample = load("shared-scores", "shared-scores", &Grants::all()).await.unwrap();
+    let before = ample.totals().fuel;
+    let expected = fold(&ample, events.clone()).await.unwrap().commit();
+    assert_eq!(expected.get(word(1).as_slice()), Some(word(5 * 2_500).as_slice()));
+
+    let component = std::fs::read(components().join("shared-scores.wasm")).unwrap();
+    let manifest = std::fs::read_to_string(components().join("shared-scores.avs.toml")).unwrap();
+    let fuel = format!("fuel = {}", (ample.totals().fuel - before) / 5);
+    let bundle = Bundle::new(component, manifest.replace("fuel = 10_000_000_000", &fuel));
+    let scarce = host().load(bundle, &Grants::all()).await.unwrap();
+    let whole = scarce.step(&service(), &events[..1_000], Draft::new(Arc::default(), MAX_BYTES)).await;
+    assert!(matches!(whole, Err(CallError::OutOfFuel)));
+    assert_eq!(fold(&scarce, events).await.unwrap().commit().root(), expected.root());
+}
+
+#[tokio::test]
+async fn a_step_gets_only_the_headers_of_its_events_and_only_if_the_manifest_asks() {
+    // The reply is at the address 8192: whether it is an error, and from 8216 on the timestamp. Traps unless block 7 has the time 84.
+    let body = format!(
+        "(call $header (i32.const 1) (i64.const 7) (i32.const 8192))
+         (if (i32.load8_u (i32.const 8192)) (then unreachable))
+         (if (i64.ne (i64.load (i32.const 8216)) (i64.const 84)) (then unreachable)) {}",
+        result(&[0])
+    );
+    for (timestamps, block, expected) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
+        let table = format!("imports = [\"chain\", \"state\"]\n[state]\ntimestamps = {timestamps}\n{EVENTS}");
+        let mut guest = Guest { imports: IMPORT_HEADER.to_owned(), manifest: manifest(&table, ""), ..Guest::default() };
+        guest.export("eigenshift:state/fold@0.1.0", &[("step", body.clone())]);
+        let plugin = host().load(guest.bundle(), &Grants::all()).await.unwrap();
+        let error = fold(&plugin, vec![placed(award(1), block, 0)]).await.err();
+        assert_eq!(error.is_none(), expected, "{error:?}");
+        assert_eq!(format!("{error:?}").contains("timestamps = true"), !timestamps, "{error:?}");
+    }
 }

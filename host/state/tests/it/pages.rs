@@ -3,17 +3,24 @@ use eigenshift_state::{Checkpoint, Page, Settings, Step};
 use eigenshift_types::{Address, B256, BlockRef, EventLog};
 use proptest::prelude::*;
 
-fn event(number: u64, index: u32, bytes: usize) -> EventLog {
+pub(crate) fn event(number: u64, index: u32, bytes: usize) -> EventLog {
     let block = BlockRef { number, hash: B256::ZERO };
     EventLog { address: Address::ZERO, topics: Vec::new(), data: vec![0; bytes].into(), block, tx: B256::ZERO, index }
 }
 
-const fn settings(events_per_step: u32, blocks_per_step: u64) -> Settings {
-    Settings { bytes: 0, events_per_step, blocks_per_step, filters: Vec::new() }
+pub(crate) const fn settings(events_per_step: u32, blocks_per_step: u64) -> Settings {
+    Settings {
+        bytes: 0,
+        events_per_step,
+        blocks_per_step,
+        whole_transactions: false,
+        timestamps: false,
+        filters: Vec::new(),
+    }
 }
 
 /// Completes a page with reads of `span` blocks. Returns its events and the next checkpoint.
-fn read(mut page: Page, chain: &[EventLog], span: u64) -> (Vec<EventLog>, Checkpoint) {
+pub(crate) fn read(mut page: Page, chain: &[EventLog], span: u64) -> (Vec<EventLog>, Checkpoint) {
     while let Some(unread) = page.unread() {
         let blocks = *unread.start()..=unread.start() + span - 1;
         page.add(chain.iter().filter(|event| blocks.contains(&event.block.number)).cloned(), *blocks.end());

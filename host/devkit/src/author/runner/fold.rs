@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use eigenshift_plugin::ChainReader;
 use eigenshift_plugin::manifest::StateTable;
-use eigenshift_state::{Draft, Page, Step};
+use eigenshift_state::{Calls, Draft, Page, Step};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, ProcessError, Task};
 
@@ -41,8 +41,16 @@ impl Runner<'_> {
             events.dedup();
             page.add(events, *blocks.end());
         }
-        let draft =
-            self.call(plugin.step(&task.service, page.events(), Draft::new(Arc::default(), table.bytes))).await?;
+        for block in page.missing_timestamps() {
+            let header = chain.header(Some(block.number), task.reference_block).await;
+            page.add_timestamp(block, header.map_err(|error| CallError::Unavailable(error.to_string()))?.timestamp);
+        }
+        let mut calls = Calls::new(&page, Draft::new(Arc::default(), table.bytes));
+        while let Some((events, draft)) = calls.next_call() {
+            let result = self.call(plugin.step(&task.service, events, draft)).await;
+            calls.record(result)?;
+        }
+        let draft = calls.into_draft();
         let shown = draft.scan(&[]).take(MAX_SHOWN_ENTRIES);
         let shown: Vec<String> = shown.map(|(key, value)| format!("{} = {}", words(key), words(value))).collect();
         let map = draft.commit();

@@ -1,12 +1,15 @@
-//! Reads the events of a step.
+//! Reads the events of a step, and their timestamps.
 
 use eigenshift_chain::{Chain, Error};
 use eigenshift_ledger::queue::Position;
 use eigenshift_state::{Page, Settings, Step};
 use eigenshift_types::BlockRef;
+use futures::{StreamExt, stream};
 
 use crate::chain::event_log::Pager;
 use crate::chain::feed::Feed;
+
+const CONCURRENT_HEADERS: usize = 8;
 
 /// The events of the latest step that has no result. A retry continues with them, so a slow endpoint only delays the step.
 #[derive(Default)]
@@ -42,6 +45,19 @@ impl Reading {
             let read = pager.read(chain, &feed, Position::start_of(*unread.start()), *unread.end()).await?;
             page.add(read.events.into_iter().map(|event| event.log), read.last_block);
         }
+        // The reader of logs has checked that these hashes are those of the parent's ancestors.
+        let requests: Vec<_> =
+            page.missing_timestamps().into_iter().map(|block| read_timestamp(chain, block)).collect();
+        let mut replies = stream::iter(requests).buffered(CONCURRENT_HEADERS);
+        while let Some(reply) = replies.next().await {
+            let (block, timestamp) = reply?;
+            page.add_timestamp(block, timestamp);
+        }
         Ok(&*page)
     }
+}
+
+async fn read_timestamp(chain: &dyn Chain, block: BlockRef) -> Result<(BlockRef, u64), Error> {
+    let header = chain.header_by_hash(block.hash).await?.filter(|header| header.block == block);
+    Ok((block, header.ok_or(Error::UnknownBlock(block.hash))?.timestamp))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use eigenshift_chain::Chain;
 use eigenshift_env::threads::PoolClosed;
-use eigenshift_state::{Draft, Settings, Step};
+use eigenshift_state::{Calls, Draft, Settings, Step};
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{B256, Bytes, EventLog};
 use tokio::sync::Mutex;
@@ -59,11 +59,11 @@ impl SharedState {
         Self { store, settings, chain, is_shadow, reading: Mutex::default() }
     }
 
-    /// Returns the response to a step, whose map is then durable. `fold` applies the events; it is not called without any.
+    /// Returns the response to a step, whose map is then durable. `fold` applies some of the events: see [`Calls`].
     pub async fn step(
         &self,
         task: &Task,
-        fold: impl AsyncFnOnce(&[EventLog], Draft) -> Result<Draft, CallError>,
+        fold: impl AsyncFnOnce(&[EventLog], Draft) -> Result<Draft, CallError> + Copy,
     ) -> Result<Bytes, CallError> {
         let step = Step::of_request(&task.request, task.service.service_manager).ok_or_else(|| {
             CallError::InvalidTask("expected a Step of the service manager, which must inherit SharedState".to_owned())
@@ -72,10 +72,12 @@ impl SharedState {
         let start = self.store.load(step.start.root).await?.ok_or(MapError::Missing(step.start.root))?;
         let page =
             reading.read(&*self.chain, &self.settings, step, task.reference_block).await.map_err(MapError::Chain)?;
-        let mut draft = Draft::new(start, self.settings.bytes);
-        if !page.events().is_empty() {
-            draft = fold(page.events(), draft).await?;
+        let mut calls = Calls::new(page, Draft::new(start, self.settings.bytes));
+        while let Some((events, draft)) = calls.next_call() {
+            let result = fold(events, draft).await;
+            calls.record(result)?;
         }
+        let draft = calls.into_draft();
         let block = (!self.is_shadow).then_some(task.reference_block.number);
         let response = page.response(self.store.commit(draft, step.start.root, block, self.settings.bytes).await?);
         reading.finish();
