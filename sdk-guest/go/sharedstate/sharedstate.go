@@ -30,6 +30,7 @@ import (
 // Register replaces [onchain.Register]. It makes the host call step with the next events, in chain order. The host
 // chooses how many events a call gets, so the map must not depend on that. After an error or a panic, the host discards
 // the changes, and no event is consumed. Of the other imports, only log and the defaults of config work in step.
+// With timestamps = true under [state], so does [chain.HeaderAt], for the blocks of the call's events.
 //
 // Register overwrites the hook Ask: a timer or an administrator's request calls advance on the service manager if a
 // step is due.

@@ -190,6 +190,7 @@ class SharedState(Responder[Any, Any], Fold[KeyT, ValueT]):
     """For a contract that also inherits `SharedState`. `avs.toml` needs `[state]`.
 
     Set `schema` to the bindings' `Contract.schema`, set `key` and `value`, and write `step`.
+    With `timestamps = true` under `[state]`, `chain.header(event.block.number)` has an event's timestamp.
     """
 
     def ask(self, service: Service, trigger: Timer | Manual) -> Transaction | None:

@@ -33,7 +33,7 @@ use std::marker::PhantomData;
 use alloy_sol_types::{SolType, SolValue};
 
 use crate::onchain::{Contract, Logic};
-use crate::{Chain, EventLog, Service, SourceError, TaskError, Transaction, Trigger};
+use crate::{Chain, ChainError, EventLog, Service, SourceError, TaskError, Transaction, Trigger};
 
 #[cfg(target_arch = "wasm32")]
 use crate::glue::shared_state::Store;
@@ -95,7 +95,7 @@ fn decode<T: Abi>(bytes: &[u8]) -> Result<T, StateError> {
 
 /// The shared map, during a step. Tests get an empty one from `testing::shared_map`.
 pub struct Map<K, V> {
-    store: Store,
+    pub(crate) store: Store,
     types: PhantomData<(K, V)>,
 }
 
@@ -117,6 +117,12 @@ impl<K: Abi, V: Abi> Map<K, V> {
     /// Removes a key. Succeeds if the key does not exist.
     pub fn remove(&mut self, key: &K) -> Result<(), StateError> {
         self.store.set(&key.abi_encode(), None)
+    }
+
+    /// Returns the timestamp of an event's block, in seconds since 1970. The event must be one of this call's, and `avs.toml` needs
+    /// `timestamps = true` under `[state]`.
+    pub fn timestamp(&self, event: &EventLog) -> Result<u64, ChainError> {
+        self.store.timestamp(event.block.number)
     }
 
     /// Returns the entries in the order of their encoded keys. You may change the map meanwhile, and see changes to later keys.

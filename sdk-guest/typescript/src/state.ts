@@ -102,6 +102,7 @@ export interface Fold<K, V> extends StateTypes<K, V> {
   /**
    * Applies the next events, in chain order. Must be deterministic, and must not depend on how the events are split
    * between calls. After an exception, the host discards the changes, and no event is consumed.
+   * With `timestamps = true` under `[state]`, `chain.header(event.block.number)` has an event's timestamp.
    */
   step(events: EventLog[], state: StateMap<NoInfer<K>, NoInfer<V>>): void;
 }

@@ -6,7 +6,7 @@ use crate::shared_state::{Entry, Fold, Map, StateError};
 use crate::wit::lifecycle::eigenshift::avs::types as wire;
 use crate::wit::shared_state::eigenshift::state::store;
 use crate::wit::shared_state::exports::eigenshift::state::fold;
-use crate::{TaskError, log};
+use crate::{ChainError, TaskError, log};
 
 impl<A: Fold> fold::Guest for Adapter<A> {
     fn step(events: Vec<wire::EventLog>) -> Result<(), wire::TaskError> {
@@ -37,6 +37,10 @@ impl Store {
 
     pub(crate) fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
         Ok(store::set(key, value)?)
+    }
+
+    pub(crate) fn timestamp(&self, block: u64) -> Result<u64, ChainError> {
+        Ok(super::chain::header(Some(block))?.timestamp)
     }
 
     pub(crate) fn first_from(&self, start: &[u8]) -> Result<Option<Entry>, StateError> {

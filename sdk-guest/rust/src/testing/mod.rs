@@ -13,7 +13,7 @@ use crate::{Address, B256, BlockId, Chain, ChainError, EventLog, Header, Observe
 pub use outside::Outside;
 pub(crate) use outside::{outside, source_chain};
 pub(crate) use shared_state::MemoryStore;
-pub use shared_state::{event, shared_map};
+pub use shared_state::{event, set_timestamp, shared_map};
 
 /// Returns observations for [`Observe::combine`](crate::Observe::combine): one operator for each value, with equal stakes.
 pub fn observed<T>(values: impl IntoIterator<Item = T>) -> Vec<Observed<T>> {

@@ -24,3 +24,11 @@ fn an_oversized_key_or_value_is_refused_as_on_a_node() {
     let results = [(192, 16_320), (193, 0), (0, 16_321)].map(|(key, value)| map.set(&text(key), &text(value)));
     assert_eq!(results, [Ok(()), Err(StateError::Invalid), Err(StateError::Invalid)]);
 }
+
+#[test]
+fn an_event_has_the_timestamp_of_its_block() {
+    eigenshift_guest::sol! { event Ping(); }
+    let mut map = testing::shared_map::<u32, u32>();
+    testing::set_timestamp(&mut map, 7, 84);
+    assert_eq!([7, 8].map(|block| map.timestamp(&testing::event(block, &Ping {})).ok()), [Some(84), None]);
+}
