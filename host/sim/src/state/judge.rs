@@ -40,6 +40,8 @@ fn node(leaves: &[B256], at: usize) -> B256 {
 pub struct Replay {
     /// The number of each event, and whether it writes, by block and log index.
     events: BTreeMap<(u64, u32), (u64, bool)>,
+    /// The transaction of each of these events.
+    transactions: BTreeMap<(u64, u32), B256>,
     /// The first event that `map` does not include.
     next: (u64, u32),
     /// Each value, with its leaf.
@@ -52,6 +54,12 @@ impl Replay {
     /// How many events the checkpoint does not include.
     pub fn backlog(&self) -> usize {
         self.events.range(self.next..).count()
+    }
+
+    /// Whether one transaction has events before this position, and from it on.
+    fn is_inside_transaction(&self, position: (u64, u32)) -> bool {
+        let before = self.transactions.range(..position).next_back();
+        before.zip(self.transactions.range(position..).next()).is_some_and(|((_, one), (_, other))| one == other)
     }
 
     fn advance(&mut self, to: (u64, u32), is_large: bool) {
@@ -87,6 +95,7 @@ impl Replay {
 pub struct Judge<'a> {
     pub cluster: &'a Cluster,
     pub is_large: bool,
+    pub has_whole_transactions: bool,
     pub replay: Mutex<Replay>,
 }
 
@@ -122,8 +131,10 @@ impl Judge<'_> {
         let position = (log.block.number, log.index);
         if let Some(Written { number }) = decode(log) {
             replay.events.insert(position, (number, true));
+            replay.transactions.insert(position, log.tx);
         } else if let Some(Erased { number }) = decode(log) {
             replay.events.insert(position, (number, false));
+            replay.transactions.insert(position, log.tx);
         } else if let Some(StateReset { firstBlock: block }) = decode(log) {
             replay.map.clear();
             replay.root = B256::ZERO;
@@ -141,6 +152,9 @@ impl Judge<'_> {
             if root != replay.root {
                 let what = format_args!("step {number} has {checkpoint:?}, but the replay gives {}", replay.root);
                 fail("each checkpoint is the fold of all earlier events", what);
+            }
+            if self.has_whole_transactions && replay.is_inside_transaction((block, index)) {
+                fail("no checkpoint splits a transaction", format_args!("step {number} has {checkpoint:?}"));
             }
             self.count("steps");
             if index > 0 && replay.events.range((block, index)..(block + 1, 0)).next().is_some() {

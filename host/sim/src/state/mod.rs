@@ -126,7 +126,12 @@ struct Run<'a> {
 
 /// Plays a plan. Returns a summary.
 pub async fn run(cluster: &Arc<Cluster>, plan: Plan, dice: Dice) -> String {
-    let judge = Judge { cluster, is_large: plan.shape.is_large, replay: Mutex::default() };
+    let judge = Judge {
+        cluster,
+        is_large: plan.shape.is_large,
+        has_whole_transactions: plan.shape.has_whole_transactions(),
+        replay: Mutex::default(),
+    };
     // The usual faults publish the releases up to 3.
     let run =
         Run { cluster, plan, dice, judge, next_number: tokio::sync::Mutex::new(1), next_release: AtomicU8::new(4) };
