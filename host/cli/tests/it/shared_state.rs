@@ -44,7 +44,7 @@ async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_
     let _alone = alone();
     let workspace = Workspace::with_chain(Anvil::MAINNET_FINALITY, BASE_BLOCK_INTERVAL).await;
     let mut points = Points::start_at(workspace, 300, 2_500).await;
-    points.scatter(&[2_000; 3]).await;
+    points.scatter(&[3_000; 2]).await;
     points.settle().await;
     assert!(
         points.checkpoints().await.iter().any(|checkpoint| checkpoint.nextLog > 0),
@@ -102,7 +102,7 @@ async fn swap(points: &mut Points) {
     let is_active = async || workspace.status(2).await.filter(|status| status.bundles.activations == 1);
     workspace.until("the new version is active", is_active).await;
     let before = points.checkpoints().await.len();
-    points.scatter(&[1_000]).await;
+    points.scatter(&[333; 3]).await;
     points.settle().await;
     // Other transactions in the block, or earlier transfers in the step, can shift the first step's end.
     let ends = Vec::from_iter(points.checkpoints().await[before..].iter().map(|end| (end.nextBlock, end.nextLog)));
