@@ -43,6 +43,14 @@ impl<'a> Calls<'a> {
         Self { page, pending, draft }
     }
 
+    /// Like [`Calls::new`], with a call for each event, or with equal groups if that would exceed `max_calls`. A correct plugin
+    /// gives the same map.
+    #[must_use]
+    pub fn regrouped(page: &'a Page, draft: Draft, max_calls: usize) -> Self {
+        let size = page.events().len().div_ceil(max_calls.max(1)).max(1);
+        Self { page, pending: page.events().chunks(size).rev().collect(), draft }
+    }
+
     /// The arguments of the next call. `None` once all events are applied.
     #[must_use]
     pub fn next_call(&self) -> Option<(&'a [EventLog], Draft)> {

@@ -59,6 +59,12 @@ impl Default for Map {
 impl Map {
     /// Reads an untrusted file, which must have this root. Hashes every entry, so it must not run on an async thread.
     pub fn verify(file: Bytes, root: B256) -> Result<Self, FileError> {
+        let map = Self::parse(file)?;
+        if map.root() == root { Ok(map) } else { Err(FileError::OtherRoot(map.root())) }
+    }
+
+    /// Like [`Map::verify`], for a file with any root. An altered value goes unnoticed.
+    pub fn parse(file: Bytes) -> Result<Self, FileError> {
         if file.first() != Some(&FORMAT) {
             return Err(FileError::Format);
         }
@@ -77,8 +83,7 @@ impl Map {
             previous = key;
             offset += entry_bytes((key, value));
         }
-        let tree = Tree::new(leaves);
-        if tree.root() == root { Ok(Self { file, offsets, tree }) } else { Err(FileError::OtherRoot(tree.root())) }
+        Ok(Self { file, offsets, tree: Tree::new(leaves) })
     }
 
     /// Builds the map of valid, sorted entries, each with its leaf. `bytes` is the size of its file.

@@ -13,6 +13,7 @@ use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_plugin::{Host, Manifest};
+use eigenshift_state::Map;
 use eigenshift_types::{Address, B256};
 
 use super::chain::LiveSources;
@@ -38,6 +39,7 @@ pub struct Live<'a> {
     pub tx: Option<B256>,
     pub service_manager: Option<Address>,
     pub contract: Option<Arc<Contract>>,
+    pub map: Option<Arc<Map>>,
     /// The secrets of the command line.
     pub secrets: &'a SecretValues,
 }
@@ -87,7 +89,13 @@ pub async fn capture(
     tasks.secrets.merge(live.secrets);
     let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online).refreshing(live.refreshes));
     let source_chains = connect_sources(env, live.chain_rpcs, &bundle.manifest).await?;
-    let sources = DataSources { chain: chain.clone(), source_chains, hosts, contract: live.contract.clone() };
+    let sources = DataSources {
+        chain: chain.clone(),
+        source_chains,
+        hosts,
+        contract: live.contract.clone(),
+        map: live.map.clone(),
+    };
     let version = LoadedVersion::load(env, host, project, bundle, &tasks, sources).await?;
     match (chain, live.tx) {
         (Some(chain), Some(tx)) => {
@@ -110,7 +118,12 @@ pub async fn capture(
     version.encode_requests(&mut tasks).await;
     let mut runs = BTreeMap::new();
     for task in &tasks.tasks {
-        runs.insert(task.name.clone(), version.run(task).await);
+        let run = version.run(task).await;
+        // The replay would take the events that are missing for none, and give a wrong root.
+        if bundle.manifest.state.is_some() && run.lacks_chain() {
+            return Err(AuthorError::StepUnread(run.why));
+        }
+        runs.insert(task.name.clone(), run);
     }
     let text = record_reads(&text, &tasks.tasks).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
     Ok(Captured { text, runs, endpoint, _version: version })

@@ -97,12 +97,28 @@ pub enum AuthorError {
     /// or requested data that `tasks.toml` lacks. Nothing is recorded.
     #[error("{0} tasks failed: the lines above say why. Such results are never recorded")]
     TasksFailed(usize),
+    /// The file given with `--map` is damaged, or is not an export of a shared map.
+    #[error("{} is not a shared map: {error}; write it again with `eigenshift state export`", path.display())]
+    MapInvalid { path: PathBuf, error: eigenshift_state::FileError },
+    /// A replayed step of shared state starts from another map than that of `--map`. The file is missing, altered, or was exported
+    /// before or after another step.
+    #[error("{0}: get the step's map with `eigenshift state export FILE --root ROOT`, and give --map FILE")]
+    MapMismatch(String),
+    /// `--record` with `--map` would replace the results for the empty map in `tasks.toml`.
+    #[error("these results hold only for the map of --map: record them in a file of their own, with --tasks FILE")]
+    MapNeedsTasks,
+    /// `--map` was given for a plugin without shared state.
+    #[error("avs.toml has no [state]: run the command without --map")]
+    MapWithoutState,
     /// Some tasks have no expected result in `tasks.toml`, so nothing was compared.
     #[error("{0} tasks have no recorded result: if the results above are right, record them with --record")]
     NotRecorded(usize),
     /// The endpoint given with `--rpc` does not respond.
     #[error("the endpoint of --rpc: {0}")]
     Endpoint(eigenshift_chain::Error),
+    /// The endpoint given with `--rpc` does not return the events of a step of shared state.
+    #[error("{0}; give --rpc an endpoint that has the step's logs")]
+    StepUnread(String),
     /// An endpoint given with `--chain-rpc` does not respond.
     #[error("an endpoint of --chain-rpc: {0}")]
     ChainEndpoint(eigenshift_chain::Error),
@@ -225,8 +241,10 @@ impl AuthorError {
             Self::Tasks(_) => "tasks-invalid",
             Self::NoTasks(_) => "no-tasks",
             Self::TasksFailed(_) => "tasks-failed",
+            Self::MapInvalid { .. } => "map-invalid",
+            Self::MapMismatch(_) => "map-mismatch",
             Self::NotRecorded(_) => "not-recorded",
-            Self::Endpoint(_) => "endpoint",
+            Self::Endpoint(_) | Self::StepUnread(_) => "endpoint",
             Self::ChainEndpoint(_) => "chain-rpc-failed",
             Self::ChainNotListed(_) => "chain-rpc-not-listed",
             Self::TransactionNotMined { .. } => "transaction-not-mined",
@@ -245,6 +263,8 @@ impl AuthorError {
             Self::PlainWithOthers
             | Self::TooManyPlugins { .. }
             | Self::RecordNeedsOnePlugin
+            | Self::MapNeedsTasks
+            | Self::MapWithoutState
             | Self::NoCacheFolder
             | Self::OwnPath(_) => "usage",
         }

@@ -28,6 +28,8 @@ pub enum CapturedRead {
     Header(Block),
     Logs(LogQuery, Vec<EventLog>),
     Http(Exchange),
+    /// Marks a step of shared state. It may start and end inside a block, so its events keep their positions.
+    Step,
 }
 
 /// Begins the entry of a read: with the key `chain` for a source chain, and empty for the AVS's chain.
@@ -35,15 +37,15 @@ pub fn chain_table(chain: Option<u64>) -> Table {
     chain.map(|id| ("chain", number(id))).into_iter().collect()
 }
 
-fn log_table(chain: Option<u64>, log: &EventLog) -> Table {
+fn log_table(chain: Option<u64>, log: &EventLog, is_step: bool) -> Table {
     let topics: Array = log.topics.iter().map(ToString::to_string).collect();
     let mut table = chain_table(chain);
     table.insert("address", value(log.address.to_string()));
     table.insert("topics", value(topics));
     table.insert("data", value(log.data.to_string()));
     table.insert("block", number(log.block.number));
-    // These identify a source chain's event. Release 0.2 refuses the keys, so the events of the AVS's chain do not get them.
-    if chain.is_some() {
+    // These identify a source chain's event. Release 0.2 refuses the keys, so those of the AVS's chain get them only in a step.
+    if chain.is_some() || is_step {
         table.insert("tx", value(log.tx.to_string()));
         table.insert("log-index", number(log.index.into()));
     }
@@ -71,6 +73,7 @@ impl CapturedReads {
 
     /// The entries for `[[task]]`, each with the name of its table.
     pub fn entries(&self) -> Vec<(&'static str, Table)> {
+        let is_step = self.find(|read| matches!(read, CapturedRead::Step).then_some(())).is_some();
         let mut entries = Vec::new();
         // Queries may overlap. A replay needs each event once, in chain order.
         let mut events = BTreeMap::new();
@@ -81,10 +84,11 @@ impl CapturedReads {
                 CapturedRead::Header(block) => entries.push(("header", block.table())),
                 CapturedRead::Logs(query, logs) => {
                     for log in logs {
-                        events.insert((query.chain, log.block.number, log.index), log_table(query.chain, log));
+                        events.insert((query.chain, log.block.number, log.index), log_table(query.chain, log, is_step));
                     }
                 }
                 CapturedRead::Http(exchange) => entries.push(("http", exchange.table())),
+                CapturedRead::Step => {}
             }
         }
         entries.extend(events.into_values().map(|table| ("log", table)));

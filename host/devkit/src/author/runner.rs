@@ -5,6 +5,7 @@
 
 mod event;
 mod fold;
+mod mistakes;
 mod question;
 mod results;
 mod retries;
@@ -22,6 +23,7 @@ use eigenshift_plugin::{
     Answers, ChainReader, Compiler, Grants, Host, HostOptions, HttpPolicy, Import, KeyValueStore, Manifest, Plugin,
     Roots, TenantOptions, compile,
 };
+use eigenshift_state::Map;
 use eigenshift_types::logic::{CallError, Observation, PeerResponse, ProcessError, Question, Signable, Task};
 use eigenshift_types::{B256, Bytes, OperatorId};
 use tempfile::TempDir;
@@ -63,8 +65,12 @@ const QUESTION_FAILED_CODE: &str = "question-failed";
 /// Error code for a response that does not become the contract's answer.
 const ANSWER_REFUSED_CODE: &str = "answer-refused";
 
+/// Error code for a step whose map is not that of `--map`.
+const MAP_MISMATCH_CODE: &str = "map-mismatch";
+
 /// The codes that fail a test, and are never recorded.
-const FAILURE_CODES: [&str; 6] = [
+const FAILURE_CODES: [&str; 7] = [
+    MAP_MISMATCH_CODE,
     NOT_COUNTED_CODE,
     STOPPED_BY_BYZANTINE_CODE,
     OBSERVATION_TOO_LONG_CODE,
@@ -90,6 +96,7 @@ struct Runner<'a> {
     schema: &'a Schema,
     recorded: &'a RecordedTask,
     hosts: &'a RecordedHosts,
+    map: Option<&'a Arc<Map>>,
     fuel: u64,
     wall: Duration,
     steps: Vec<Step>,
@@ -257,6 +264,8 @@ pub struct DataSources {
     pub hosts: Arc<RecordedHosts>,
     /// Present if there are questions.
     pub contract: Option<Arc<Contract>>,
+    /// The shared map of `--map`.
+    pub map: Option<Arc<Map>>,
 }
 
 /// A loaded plugin with its own key-value store.
@@ -371,6 +380,7 @@ impl LoadedVersion {
             schema,
             recorded,
             hosts: &sources.hosts,
+            map: sources.map.as_ref(),
             fuel: 0,
             wall: Duration::ZERO,
             steps: Vec::new(),
@@ -413,12 +423,13 @@ pub async fn test_version(
     bundle: ProjectBundle,
     tasks: &mut Tasks,
     contract: Option<Arc<Contract>>,
+    map: Option<Arc<Map>>,
 ) -> Result<TestedVersion, AuthorError> {
     if tasks.tasks.is_empty() && bundle.manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
     let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, false));
-    let sources = DataSources { chain: None, source_chains: LiveSources::new(), hosts, contract };
+    let sources = DataSources { chain: None, source_chains: LiveSources::new(), hosts, contract, map };
     let version = LoadedVersion::load(env, host, project, &bundle, tasks, sources).await?;
     let dropped_at_load = version.plugin.totals().log_lines_dropped;
     let manifest = bundle.manifest;

@@ -35,8 +35,10 @@ use super::secrets::SecretValues;
 /// A single recorded HTTP response may have several MiB.
 pub(super) const MAX_FILE_BYTES: u64 = 32 * 1024 * 1024;
 const MAX_TASKS: usize = 256;
-/// Maximum number of contract calls per task. The same limit applies to its headers, logs and HTTP requests.
+/// Maximum number of contract calls per task. The same limit applies to its HTTP requests.
 const MAX_READS: usize = 256;
+/// Maximum number of logs, and of headers, per task. A replayed step of shared state has thousands.
+const MAX_LOGS: usize = 65_536;
 const MAX_NAME_BYTES: usize = 64;
 
 /// Why a `tasks.toml` is invalid.
@@ -61,7 +63,7 @@ pub enum TasksFileError {
 pub enum TaskTableError {
     #[error("a task's name has 1 to {MAX_NAME_BYTES} bytes and no control characters")]
     Name,
-    #[error("{task:?} has more than {MAX_READS} calls, headers, logs or HTTP requests")]
+    #[error("{task:?} has more than {MAX_READS} calls or HTTP requests, or more than {MAX_LOGS} headers or logs")]
     TooManyReads { task: String },
     #[error("each call of {task:?} needs either `returns` or `reverts`")]
     CallResult { task: String },
@@ -397,8 +399,8 @@ impl TaskTable {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || name.chars().any(char::is_control) {
             return Err(TaskTableError::Name);
         }
-        let reads = [self.calls.len(), self.headers.len(), self.logs.len(), self.exchanges.len()];
-        if reads.iter().any(|reads| *reads > MAX_READS) {
+        if self.calls.len().max(self.exchanges.len()) > MAX_READS || self.headers.len().max(self.logs.len()) > MAX_LOGS
+        {
             return Err(TaskTableError::TooManyReads { task: name.clone() });
         }
         if self.calls.iter().any(|call| call.returns.is_some() == call.reverts.is_some()) {

@@ -8,14 +8,15 @@ use clap::{ArgGroup, Args};
 use eigenshift_chain::RpcUrl;
 use eigenshift_config::{FromText, parse_address};
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file_error};
+use eigenshift_env::files::{FileError, file_error, read_bounded};
+use eigenshift_state::Map;
 use eigenshift_types::{Address, B256};
 
 use super::capture::{Live, capture};
 use super::contract::{Contract, replay};
 use super::error::AuthorError;
 use super::lines::log;
-use super::project::Project;
+use super::project::{Project, ProjectBundle};
 use super::record::{TaskUpdate, record_results, record_test_secrets};
 use super::runner::{RunPair, TestedVersion, host, test_version};
 use super::secrets::{SecretArgs, SecretValues};
@@ -61,6 +62,10 @@ pub struct TestArgs {
     /// the question's own block.
     #[arg(long, requires = "tx")]
     no_simulation: bool,
+    /// The shared map that steps start from, as `eigenshift state export` writes it. A replayed step needs the map with its root.
+    /// Questions run on top of any map, and their results are compared with recorded ones only with --tasks. [default: the empty map]
+    #[arg(long, value_name = "FILE")]
+    map: Option<PathBuf>,
     #[command(flatten)]
     secrets: SecretArgs,
 }
@@ -89,6 +94,9 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     let (recorded, original) = read.unwrap_or_default();
     let contract = read_contract(&args, &projects, &path, &recorded).await?.map(Arc::new);
     let bundles = projects.iter().map(Project::bundle).collect::<Result<Vec<_>, _>>()?;
+    let map = tokio::task::block_in_place(|| read_map(&args, &bundles))?;
+    // The questions in the project's own file were recorded on the empty map.
+    let is_trial = map.is_some() && args.tasks.is_none();
     let secrets = args.secrets.read()?;
     bundles.iter().for_each(|bundle| secrets.warn_if_unlisted(&bundle.manifest));
     log(LOG);
@@ -106,6 +114,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
                 tx: args.tx,
                 service_manager: args.service_manager,
                 contract: contract.clone(),
+                map: map.clone(),
                 secrets: &secrets,
             };
             Some(capture(&env, &host, project, bundle, &path, original.clone(), &live).await?)
@@ -131,12 +140,15 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     if args.tx.is_some() {
         tasks.tasks.retain(|task| live_runs.contains_key(&task.name));
     }
+    for task in tasks.tasks.iter_mut().filter(|task| is_trial && task.question.is_some()) {
+        task.expected = None;
+    }
     let mut versions = Vec::new();
     let mut failures = Failures::default();
     for (project, bundle) in projects.iter().zip(bundles) {
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         eprintln!("loading {}", project.component.display());
-        let mut version = test_version(&env, &host, project, bundle, &mut tasks, contract.clone()).await?;
+        let mut version = test_version(&env, &host, project, bundle, &mut tasks, contract.clone(), map.clone()).await?;
         if let Some(endpoint) = endpoint.filter(|_| args.tx.is_some() && !args.no_simulation) {
             for (recorded, runs) in tasks.tasks.iter().zip(&mut version.runs) {
                 replay::simulate(endpoint, contract.as_deref(), &recorded.task, &mut runs.first).await;
@@ -146,24 +158,41 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
         versions.push(version);
     }
     let differing = compare(&versions);
+    if let Some(runs) = versions.iter().flat_map(|version| &version.runs).find(|runs| runs.first.lacks_map()) {
+        return Err(AuthorError::MapMismatch(runs.first.why.clone()));
+    }
     match failures {
         Failures { failed: 1.., .. } => Err(AuthorError::TasksFailed(failures.failed)),
         Failures { nondeterministic: 1.., .. } => Err(AuthorError::Nondeterministic(failures.nondeterministic)),
         _ if args.record => save(&path, &original, &text, &tasks, &versions, &secrets),
         Failures { unexpected: 1.., .. } => Err(AuthorError::Unexpected(failures.unexpected)),
         // Several versions need no recorded results, because they are compared with each other. Neither does a transaction.
-        Failures { not_recorded: 1.., .. } if versions.len() == 1 && args.tx.is_none() => {
+        Failures { not_recorded: 1.., .. } if versions.len() == 1 && args.tx.is_none() && !is_trial => {
             Err(AuthorError::NotRecorded(failures.not_recorded))
         }
         _ if differing > 0 => Err(AuthorError::Versions(differing)),
         _ => {
             // A replayed transaction has no expected result. Standard output has only the results, for scripts.
-            if args.tx.is_none() {
+            if args.tx.is_none() && !is_trial {
                 eprintln!("tasks passed: {}", versions.first().map_or(0, |version| version.runs.len()));
             }
             Ok(())
         }
     }
+}
+
+/// Reads the file of `--map`. Blocks the thread.
+fn read_map(args: &TestArgs, bundles: &[ProjectBundle]) -> Result<Option<Arc<Map>>, AuthorError> {
+    let Some(path) = &args.map else { return Ok(None) };
+    if bundles.iter().any(|bundle| bundle.manifest.state.is_none()) {
+        return Err(AuthorError::MapWithoutState);
+    }
+    if args.record && args.tasks.is_none() {
+        return Err(AuthorError::MapNeedsTasks);
+    }
+    let file = read_bounded(path, eigenshift_state::MAX_BYTES)?;
+    let map = Map::parse(file.into()).map_err(|error| AuthorError::MapInvalid { path: path.clone(), error })?;
+    Ok(Some(Arc::new(map)))
 }
 
 /// Reads the contract, if questions or `--tx` use it. It is beside the tasks file `path`, or else beside the first

@@ -230,8 +230,10 @@ pub fn print_version(
         failures.unexpected += usize::from(verdict == Verdict::Unexpected);
         print_task(runs, verdict.label(is_recording), limits);
         let live = live_runs.get(&runs.name);
-        if verdict != Verdict::AsRecorded || live.is_some() || task.is_some_and(|task| task.question.is_some()) {
-            runs.first.steps.iter().for_each(|Step { name, outcome }| println!("      {name:<11} {outcome}"));
+        let shows_steps =
+            verdict != Verdict::AsRecorded || live.is_some() || task.is_some_and(|task| task.question.is_some());
+        for Step { name, outcome } in runs.first.steps.iter().filter(|step| shows_steps || step.is_warning()) {
+            println!("      {name:<11} {outcome}");
         }
         print_details(&version.schema, runs, verdict, task);
         let is_new = matches!(verdict, Verdict::NotRecorded | Verdict::Unexpected);

@@ -1,8 +1,11 @@
 //! The template `state`. All languages share its `tasks.toml`, so passing it means giving the same roots.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use alloy_primitives::{Address, B256};
 use eigenshift_plugin::inspect::inspect;
+use eigenshift_state::Draft;
 use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, alone, finish};
 use eigenshift_testing::wait::STEP_TIMEOUT;
@@ -16,6 +19,7 @@ type Runner = fn(&Path, &[&str]) -> Finished;
 fn assert_recorded_roots(project: &Path, run: Runner) {
     let out = run(project, &["test"]).success();
     assert_eq!(out.matches("as recorded").count(), 2, "{out}");
+    assert!(!out.contains("      warning"), "{out}");
     assert_shown(include_str!("../../../../../docs/teams/shared-state.md"), "plugin test", &out);
     assert!(
         out.contains("events: 3, keys: 1") && out.contains("0x1111111111111111111111111111111111111111 = 12"),
@@ -55,6 +59,29 @@ fn the_rust_template_gives_the_recorded_roots_and_runs_in_dev() {
     let _alone = alone();
     let out = finish(&mut eigenshift(&project, ["dev", "--tasks", "2", "--every", "100ms"]), STEP_TIMEOUT).success();
     assert!(out.contains(&first_root[..10]), "{out}");
+}
+
+#[test]
+fn questions_run_on_top_of_an_intact_export_and_an_unselected_log_gets_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    plugin(folder.path(), &["new", "scores", "--lang", "rust", "--template", "state"]).success();
+    let project = folder.path().join("scores");
+    std::fs::copy(components().join("shared-scores.wasm"), project.join("plugin.wasm")).unwrap();
+    let account = Address::repeat_byte(0x11);
+    let mut draft = Draft::new(Arc::default(), 1024);
+    draft.set(account.into_word().to_vec(), Some(B256::with_last_byte(30).to_vec())).unwrap();
+    let file = draft.commit().file().clone();
+    std::fs::write(project.join("whole.map"), &file).unwrap();
+    std::fs::write(project.join("cut.map"), &file[..file.len() - 1]).unwrap();
+    let tasks = std::fs::read_to_string(project.join("tasks.toml")).unwrap();
+    let stray = format!("{tasks}\n[[question.log]]\naddress = \"{account}\"\nblock = 12\n");
+    std::fs::write(project.join("tasks.toml"), stray).unwrap();
+
+    let out = plugin(&project, &["test", "--map", "whole.map"]).success();
+    assert!(out.contains(&format!("{account} = 42")), "{out}");
+    assert_eq!(out.matches(&format!("of {account} in block 12, and no filter selects it")).count(), 1, "{out}");
+    failed(&plugin(&project, &["test", "--map", "cut.map"]), "map-invalid");
+    failed(&plugin(&project, &["test", "--map", "whole.map", "--record"]), "usage");
 }
 
 #[test]

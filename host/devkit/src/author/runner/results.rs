@@ -5,9 +5,10 @@ use std::time::Duration;
 use eigenshift_chain::TransactionRequest;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::B256;
-use eigenshift_types::logic::{Signable, Transaction};
+use eigenshift_types::logic::{CallError, Signable, Transaction};
 
-use super::ANSWER_REFUSED_CODE;
+use super::mistakes::WARNING;
+use super::{ANSWER_REFUSED_CODE, MAP_MISMATCH_CODE};
 use crate::author::contract::diagnosis::Refusal;
 use crate::author::event::Submission;
 use crate::author::schema::Schema;
@@ -72,7 +73,23 @@ impl Answer {
     }
 }
 
+impl Step {
+    pub fn is_warning(&self) -> bool {
+        self.name == WARNING
+    }
+}
+
 impl Run {
+    /// Whether the run is a step of shared state whose map was not given.
+    pub fn lacks_map(&self) -> bool {
+        matches!(&self.result, TaskResult::Refused(code) if code == MAP_MISMATCH_CODE)
+    }
+
+    /// Whether the run ended because the chain could not be read.
+    pub fn lacks_chain(&self) -> bool {
+        self.result == TaskResult::Refused(CallError::Unavailable(String::new()).code().to_owned())
+    }
+
     /// Fails the run because the contract refuses its answer.
     pub fn refuse(&mut self, why: &Refusal) {
         self.result = TaskResult::Refused(ANSWER_REFUSED_CODE.to_owned());
