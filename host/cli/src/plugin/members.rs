@@ -31,6 +31,8 @@ pub(crate) struct View {
     pub questions: QuestionsStatus,
     #[serde(default)]
     pub source_chains: Vec<ChainView>,
+    /// Present if the AVS has shared state.
+    pub state: Option<serde::de::IgnoredAny>,
 }
 
 impl View {

@@ -38,7 +38,9 @@ pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
     }
     let (Explanation { story, others }, agreement) = source.choose(attempts)?;
     let source_chains = source.source_chains();
-    let replay = Replay { service: &source.service, source_chains: &source_chains };
+    let has_state = source.members.iter().any(|(_, view)| view.state.is_some());
+    let map_source = has_state.then(|| args.source.for_shell());
+    let replay = Replay { service: &source.service, source_chains: &source_chains, map_source };
     let Some(story) = story else {
         let tx = match subject {
             Lookup::Transaction(tx) => Some(tx),

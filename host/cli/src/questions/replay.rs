@@ -1,9 +1,10 @@
 //! Builds the shell commands that replay a question with `eigenshift plugin test`.
 //!
-//! Users paste them, so they contain only numbers and hexadecimal values, never a member's text. Endpoints are shell
-//! variables: a descriptor has none, and those of a configuration may contain access keys.
+//! Users paste them, so they contain only numbers, hexadecimal values and the user's own options, never a member's text.
+//! Endpoints are shell variables: a descriptor has none, and those of a configuration may contain access keys.
 
 use eigenshift_engine::status::{QuestionKind, Story};
+use eigenshift_state::Step;
 use eigenshift_types::{B256, BlockRef, Service};
 
 /// A plugin returns no longer request.
@@ -12,6 +13,8 @@ const MAX_REQUEST_BYTES: usize = 64 * 1024;
 pub(super) struct Replay<'a> {
     pub service: &'a Service,
     pub source_chains: &'a [u64],
+    /// If the AVS has shared state: the options with which `state export` finds its members.
+    pub map_source: Option<String>,
 }
 
 impl Replay<'_> {
@@ -39,12 +42,27 @@ impl Replay<'_> {
         format!("{} --service-manager {} --tx {tx}", self.plugin_test(), self.service.service_manager)
     }
 
+    /// Exports the map first, unless the step starts from the empty one. An earlier export stays, because members delete
+    /// old versions. Without the step's request, the current map is the best guess.
+    fn of_step(&self, story: &Story, tx: B256) -> Option<String> {
+        let source = self.map_source.as_ref()?;
+        let step = story.request.as_ref().and_then(|request| Step::of_request(request, self.service.service_manager));
+        let file = format!("replay-{:.10}.map", tx.to_string());
+        let test = self.of_transaction(Some(tx));
+        let root = match step.map(|step| step.start.root) {
+            Some(root) if root.is_zero() => return None,
+            Some(root) => format!(" --root {root}"),
+            None => String::new(),
+        };
+        Some(format!("[ -f {file} ] || eigenshift state export {file}{root} {source}\n{test} --map {file}"))
+    }
+
     /// `--tx` reads only the AVS's chain, so other questions are replayed from their task's request. None if that is
     /// unknown.
     pub(super) fn of_story(&self, story: &Story) -> Option<String> {
         let question = &story.question;
-        if question.kind == QuestionKind::Event && question.tx.is_some() {
-            return Some(self.of_transaction(question.tx));
+        if let Some(tx) = question.tx.filter(|_| question.kind == QuestionKind::Event) {
+            return Some(self.of_step(story, tx).unwrap_or_else(|| self.of_transaction(Some(tx))));
         }
         let index = question.task?;
         let request = story.request.as_ref().filter(|request| request.len() <= MAX_REQUEST_BYTES)?;
@@ -81,7 +99,7 @@ mod tests {
     fn commands(story: &Story) -> Option<String> {
         let service = serde_json::json!({ "avs": "oracle", "chain_id": 1, "service_manager": Address::ZERO });
         let service: Service = serde_json::from_str(&service.to_string()).unwrap();
-        Replay { service: &service, source_chains: &[10] }.of_story(story)
+        Replay { service: &service, source_chains: &[10], map_source: None }.of_story(story)
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Asks an operator's own node, or all members of a descriptor, about questions.
 
+use std::path::{Path, absolute};
 use std::time::Duration;
 
 use clap::Args;
@@ -28,6 +29,20 @@ pub struct QuestionSourceArgs {
     descriptor: Option<String>,
     #[command(flatten)]
     avs: AvsArgs,
+}
+
+impl QuestionSourceArgs {
+    /// These options as a shell command needs them in any folder.
+    pub(super) fn for_shell(&self) -> String {
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let file = |path: &Path| quoted(&absolute(path).unwrap_or_else(|_| path.to_owned()).to_string_lossy());
+        match (&self.descriptor, &self.avs.avs) {
+            (Some(url), _) if url.contains("://") => format!("--for {}", quoted(url)),
+            (Some(path), _) => format!("--for {}", file(Path::new(path))),
+            (None, Some(id)) => format!("--config {} --avs {}", file(&self.avs.node.config), quoted(id)),
+            (None, None) => format!("--config {}", file(&self.avs.node.config)),
+        }
+    }
 }
 
 /// A member's reply, with its URL.

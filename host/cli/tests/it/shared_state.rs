@@ -2,6 +2,7 @@
 
 pub mod points;
 mod setup;
+mod replay;
 mod templates;
 mod timing;
 
@@ -17,7 +18,7 @@ use crate::nodes::{BASE_BLOCK_INTERVAL, OPERATORS, Workspace};
 
 /// Kills two nodes while a step is open, so that no threshold is left. One finds its files truncated, the other altered.
 async fn crash_and_damage(points: &mut Points) {
-    points.scatter(&[200]).await;
+    points.scatter(&[300]).await;
     let damages: [fn(&mut Vec<u8>); 2] = [|file| file.truncate(file.len() / 2), |file| file[100] ^= 1];
     for (number, damage) in (1..).zip(damages) {
         points.cluster.operators.remove(&number).unwrap().kill();
@@ -50,7 +51,9 @@ async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_
         points.checkpoints().await.iter().any(|checkpoint| checkpoint.nextLog > 0),
         "no step ended inside the block"
     );
+    let exported = replay::export(&points).await;
     crash_and_damage(&mut points).await;
+    replay::later_steps_give_the_chains_roots(&points, exported).await;
 
     let workspace = points.workspace();
     let holder = points.read(points.token, holderCall { number: 7.try_into().unwrap() }).await;
