@@ -63,6 +63,21 @@ fn an_oversized_transaction_takes_calls_of_a_steps_count_or_size_whatever_the_mi
 }
 
 #[test]
+fn regrouped_calls_take_single_events_or_equal_groups_in_order() {
+    for (count, expected) in [(0, 0), (3, 3), (8, 8), (9, 5), (1_000, 8)] {
+        let page = flood(&whole(10), 0, count, 0);
+        let mut calls = Calls::regrouped(&page, Draft::new(Arc::default(), MAX_BYTES), 8);
+        let mut groups = Vec::new();
+        while let Some((events, draft)) = calls.next_call() {
+            groups.push(events);
+            calls.record(Ok(draft)).unwrap();
+        }
+        assert_eq!(groups.len(), expected);
+        assert_eq!(groups.concat(), page.events());
+    }
+}
+
+#[test]
 fn a_call_that_reaches_a_limit_is_discarded_and_halved_but_only_for_whole_transactions() {
     let page = flood(&whole(10), 0, 25, 0);
     for error in [CallError::OutOfFuel, CallError::Deadline, CallError::Memory, CallError::HostCalls { max: 1 }] {
