@@ -22,10 +22,14 @@ pub const MAX_CALL_GAS: u64 = 50_000_000;
 
 /// Checks that a filter's block range is not reversed.
 pub(crate) fn check_range(filter: &LogFilter) -> Result<(), Error> {
-    if filter.from <= filter.to {
+    check_blocks(filter.from, filter.to)
+}
+
+pub(crate) fn check_blocks(from: u64, to: u64) -> Result<(), Error> {
+    if from <= to {
         Ok(())
     } else {
-        Err(Error::InvalidInput(format!("the block range ends at {}, before it begins", filter.to)))
+        Err(Error::InvalidInput(format!("the block range ends at {to}, before it begins")))
     }
 }
 
@@ -182,8 +186,14 @@ pub trait Chain: Send + Sync + 'static {
     /// Returns the events that match a filter, in chain order. A range that ends in the future stops at the newest block.
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error>;
 
-    /// Returns all events of a range of the canonical chain, in order and without duplicates, or an error.
+    /// Returns all events of a range of the canonical chain, in order and without duplicates, or an error. The default refuses
+    /// [`LogQuery::open_topics`], which [`Chain::logs`] cannot read.
     async fn read_logs(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        if !query.open_topics.is_empty() {
+            return Err(Error::InvalidInput(
+                "to select events of any contract, implement `Chain::read_logs`".to_owned(),
+            ));
+        }
         let logs = query.merge(|filter| async move { self.logs(&filter).await }).await?;
         match query.bound {
             Some(bound) if !self.is_canonical(bound).await? => Err(Error::UnknownBlock(bound.hash)),

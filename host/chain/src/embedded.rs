@@ -11,10 +11,10 @@ use eigenshift_types::EventLog;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::chain::{READER, check_range};
+use crate::chain::{READER, check_blocks, check_range};
 use crate::fees::{Bid, GasPrice, Payment, gas_limit};
 use crate::signer::sign_transaction;
-use crate::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
+use crate::{Chain, Error, Header, LogFilter, LogQuery, Receipt, SignedTransaction, Signer, TransactionRequest};
 
 /// A handle to a chain in this process. Clones are cheap. The chain ends when the last handle is dropped.
 #[derive(Clone)]
@@ -174,6 +174,22 @@ impl Chain for EmbeddedChain {
         check_range(filter)?;
         let filter = filter.clone();
         Ok(self.run(move |blockchain| blockchain.logs(&filter)).await??)
+    }
+
+    async fn read_logs(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        let mut logs = query.merge(|filter| async move { self.logs(&filter).await }).await?;
+        if !query.open_topics.is_empty() {
+            let LogQuery { from, to, .. } = *query;
+            check_blocks(from, to)?;
+            let topics = query.open_topics.clone();
+            let is_open = move |log: &EventLog| log.topics.first().is_some_and(|topic| topics.contains(topic));
+            let open = self.run(move |blockchain| blockchain.select_logs(from, to, is_open)).await??;
+            logs = query.union(logs, open)?;
+        }
+        match query.bound {
+            Some(bound) if !self.is_canonical(bound).await? => Err(Error::UnknownBlock(bound.hash)),
+            _ => Ok(logs),
+        }
     }
 
     async fn transaction_count(&self, account: Address) -> Result<u64, Error> {

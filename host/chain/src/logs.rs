@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eigenshift_types::logic::EventFilter;
-use eigenshift_types::{BlockRef, EventLog};
+use eigenshift_types::{B256, BlockRef, EventLog};
 use futures::{StreamExt, stream};
 
 use crate::{Error, LogFilter};
@@ -21,6 +21,8 @@ const MAX_BLOCK_BYTES: usize = 64 << 20;
 pub struct LogQuery {
     /// An event is selected if it matches any of them.
     pub filters: Vec<EventFilter>,
+    /// An event of any contract is also selected if its first topic is one of these.
+    pub open_topics: Vec<B256>,
     pub from: u64,
     /// Last block, inclusive.
     pub to: u64,
@@ -39,7 +41,7 @@ impl LogQuery {
     /// A query without a bound, for at most 4 MiB.
     #[must_use]
     pub const fn new(filters: Vec<EventFilter>, from: u64, to: u64) -> Self {
-        Self { filters, from, to, max_bytes: 4 << 20, bound: None, is_permanent: false }
+        Self { filters, open_topics: Vec::new(), from, to, max_bytes: 4 << 20, bound: None, is_permanent: false }
     }
 
     /// The bytes that an event counts toward `max_bytes`.
@@ -65,6 +67,14 @@ impl LogQuery {
         while let Some(logs) = reads.next().await {
             all.add(logs?)?;
         }
+        Ok(all.into_vec())
+    }
+
+    /// Merges the events of the `filters` with those of the `open_topics`.
+    pub(crate) fn union(&self, filtered: Vec<EventLog>, open: Vec<EventLog>) -> Result<Vec<EventLog>, Error> {
+        let mut all = self.empty_set();
+        all.add(filtered)?;
+        all.add(open)?;
         Ok(all.into_vec())
     }
 }

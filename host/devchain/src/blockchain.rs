@@ -185,14 +185,24 @@ impl Blockchain {
     }
 
     pub fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+        self.select_logs(filter.from, filter.to, |log| filter.matches(log))
+    }
+
+    /// Returns the selected events of the blocks `from` to `to`, inclusive.
+    pub fn select_logs(
+        &self,
+        from: u64,
+        to: u64,
+        is_selected: impl Fn(&EventLog) -> bool,
+    ) -> Result<Vec<EventLog>, Error> {
         let first = self.blocks.first();
-        if filter.from < first {
+        if from < first {
             return Err(RefusalReason::LogsPruned { first }.into());
         }
-        let last = filter.to.min(self.blocks.head.block.number);
-        let blocks = (filter.from..=last).filter_map(|number| self.blocks.by_number(number));
-        let matching = blocks.flat_map(|block| &block.logs).filter(|log| filter.matches(log));
-        if filter.from == last {
+        let last = to.min(self.blocks.head.block.number);
+        let blocks = (from..=last).filter_map(|number| self.blocks.by_number(number));
+        let matching = blocks.flat_map(|block| &block.logs).filter(|log| is_selected(log));
+        if from == last {
             return Ok(matching.cloned().collect());
         }
         let logs: Vec<EventLog> = matching.take(MAX_LOGS + 1).cloned().collect();

@@ -13,7 +13,7 @@ use super::audit::Recent;
 use super::convert::{self, request_error};
 use super::replies::{GET_LOGS, is_request_at_fault};
 use super::scans::Query;
-use crate::chain::check_range;
+use crate::chain::{check_blocks, check_range};
 use crate::error::PRUNED_HISTORY;
 use crate::logs::LogSet;
 use crate::{Error, LogFilter, LogQuery};
@@ -53,18 +53,25 @@ impl EthereumChain {
     }
 
     pub(super) async fn read_range(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
-        if query.filters.is_empty() {
+        if query.filters.is_empty() && query.open_topics.is_empty() {
             return Ok(Vec::new());
         }
         let Some(bound) = query.bound else {
             if self.clip(query.to).await? < query.to {
                 return Err(Error::Unavailable(format!("the endpoint has not synced block {} yet", query.to)));
             }
-            return self.with_failover(|| query.merge(|filter| self.scan(filter, query))).await;
+            let read = || async {
+                let logs = query.merge(|filter| self.scan(filter, query)).await?;
+                self.add_open_topics(logs, query, None).await
+            };
+            return self.with_failover(read).await;
         };
         let recent = self.recent_blocks(bound, query).await?;
         let read = || async {
-            let logs = query.merge(|filter| self.read_audited(filter, query, &recent)).await;
+            let logs = match query.merge(|filter| self.read_audited(filter, query, &recent)).await {
+                Ok(logs) => self.add_open_topics(logs, query, Some(&recent)).await,
+                Err(error) => Err(error),
+            };
             self.require_canonical(bound).await?;
             // The bound is canonical, so a server lacks one of its ancestors.
             logs.map_err(|error| match error {
@@ -110,6 +117,25 @@ impl EthereumChain {
         let fetched = self.fetch_logs(&filter, query, usize::MAX).await?;
         self.audit(&filter, &fetched, query, recent).await?;
         Ok(fetched.logs.into_vec())
+    }
+
+    /// Adds the events of the query's open topics to those of its filters. With `recent`, they are audited too.
+    async fn add_open_topics(
+        &self,
+        logs: Vec<EventLog>,
+        query: &LogQuery,
+        recent: Option<&Recent>,
+    ) -> Result<Vec<EventLog>, Error> {
+        if query.open_topics.is_empty() {
+            return Ok(logs);
+        }
+        check_blocks(query.from, query.to)?;
+        let filter = Query::of_open_topics(query);
+        let fetched = self.fetch_logs(&filter, query, usize::MAX).await?;
+        if let Some(recent) = recent {
+            self.audit(&filter, &fetched, query, recent).await?;
+        }
+        query.union(logs, fetched.logs.into_vec())
     }
 
     async fn scan(&self, filter: LogFilter, limits: &LogQuery) -> Result<Vec<EventLog>, Error> {

@@ -9,8 +9,8 @@ use alloy::rpc::types::Filter;
 use alloy_primitives::{Address, B256, Bloom, BloomInput, Keccak256};
 use eigenshift_types::{CollectTree, EventLog};
 
-use crate::LogFilter;
 use crate::pace::{Pace, Tolerance};
+use crate::{LogFilter, LogQuery};
 
 /// Scans that begin further behind the head are not combined.
 const MAX_DEPTH: Tolerance = Tolerance::new(160, Duration::from_secs(150));
@@ -23,6 +23,7 @@ const SUSPENSION: Duration = Duration::from_secs(60);
 /// A [`LogFilter`] for several contracts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Query {
+    /// Empty for all contracts.
     pub addresses: BTreeSet<Address>,
     /// Empty for all events.
     pub topics0: BTreeSet<B256>,
@@ -35,6 +36,11 @@ impl Query {
         let topics0 = filter.topics0.iter().copied().collect_tree();
         let addresses = [filter.address].into_iter().collect_tree();
         Self { addresses, topics0, from: filter.from, to: filter.to }
+    }
+
+    pub fn of_open_topics(query: &LogQuery) -> Self {
+        let topics0 = query.open_topics.iter().copied().collect_tree();
+        Self { addresses: BTreeSet::new(), topics0, from: query.from, to: query.to }
     }
 
     /// The request for these events, without blocks.
@@ -54,7 +60,7 @@ impl Query {
     }
 
     pub fn selects(&self, address: Address, topic0: Option<&B256>) -> bool {
-        self.addresses.contains(&address)
+        (self.addresses.is_empty() || self.addresses.contains(&address))
             && (self.topics0.is_empty() || topic0.is_some_and(|topic| self.topics0.contains(topic)))
     }
 
@@ -65,7 +71,7 @@ impl Query {
     /// Whether a block with this bloom filter may have a selected event.
     pub fn may_match(&self, bloom: &Bloom) -> bool {
         let has = |bytes: &[u8]| bloom.contains_input(BloomInput::Raw(bytes));
-        self.addresses.iter().any(|address| has(address.as_slice()))
+        (self.addresses.is_empty() || self.addresses.iter().any(|address| has(address.as_slice())))
             && (self.topics0.is_empty() || self.topics0.iter().any(|topic| has(topic.as_slice())))
     }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::endpoint::{at, block, healthy, idle};
 
 const TOKEN: Address = Address::repeat_byte(7);
+const TOPIC: B256 = B256::repeat_byte(8);
 const HEAD: u64 = 10_000;
 
 /// Changes the reply to a range query.
@@ -25,6 +26,7 @@ type Fault = fn(Vec<Value>) -> Result<Vec<Value>, Value>;
 struct Server {
     /// Blocks, and their numbers of events.
     events: Vec<(u64, u64)>,
+    topics: Vec<B256>,
     data_bytes: usize,
     head: u64,
     fault: Fault,
@@ -49,6 +51,7 @@ impl Server {
     fn new(events: &[(u64, u64)], fault: Fault) -> Self {
         Self {
             events: events.to_vec(),
+            topics: Vec::new(),
             data_bytes: 0,
             head: HEAD,
             fault,
@@ -63,7 +66,7 @@ impl Server {
         let blocks = self.events.iter().filter(|(block, _)| (from..=to.min(self.head)).contains(block));
         let log = |(block, index): (u64, u64)| {
             json!({
-                "address": TOKEN, "topics": [], "data": Bytes::from(vec![1; self.data_bytes]), "blockHash": word(block),
+                "address": TOKEN, "topics": self.topics, "data": Bytes::from(vec![1; self.data_bytes]), "blockHash": word(block),
                 "blockNumber": U64::from(block), "transactionHash": word(block << 16 | index),
                 "transactionIndex": U64::from(index), "logIndex": U64::from(index),
             })
@@ -76,6 +79,9 @@ impl Server {
         let mut bloom = Bloom::ZERO;
         if count > 0 || self.false_positives.contains(&number) {
             bloom.accrue(BloomInput::Raw(TOKEN.as_slice()));
+            for topic in &self.topics {
+                bloom.accrue(BloomInput::Raw(topic.as_slice()));
+            }
         }
         let mut header = block(number, 0);
         header["hash"] = json!(word(number));
@@ -96,7 +102,7 @@ impl Server {
             "eth_getBlockByNumber" if first == "latest" => Ok(self.header(self.head)),
             "eth_getBlockByNumber" | "eth_getBlockByHash" => Ok(self.header(number(first))),
             // The probe for pruned logs.
-            "eth_getLogs" if first["address"].is_null() => Ok(json!([{}])),
+            "eth_getLogs" if first["address"].is_null() && first["topics"][0].is_null() => Ok(json!([{}])),
             "eth_getLogs" if first["blockHash"].is_string() => {
                 let logs = self.logs(number(&first["blockHash"]), number(&first["blockHash"]));
                 if self.is_thorough { (self.fault)(logs).map(Value::from) } else { Ok(logs.into()) }
@@ -186,6 +192,31 @@ async fn repeated_reordered_cut_and_refused_replies_give_the_complete_range() {
             for _ in 0..2 {
                 assert_eq!(read(&chain, reader, 9_940, HEAD).await, Ok(server.positions()), "{name}, {reader:?}");
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_of_any_contract_are_checked_like_those_of_one() {
+    let faults: [(&str, Fault); 4] = [
+        ("cut", |logs| Ok(logs.into_iter().take(20).collect())),
+        ("refused", refuse_above_20),
+        ("empty", |_| Ok(Vec::new())),
+        ("another topic", |logs| change_last(logs, "topics", json!([B256::ZERO]))),
+    ];
+    let events = [(9_950, 3), (9_970, 45), (HEAD, 1)];
+    let honest = Server { topics: vec![TOPIC], ..Server::new(&events, Ok) };
+    for (name, fault) in faults {
+        let wrong = Server { fault, is_thorough: true, ..honest.clone() };
+        let chain = connect(&[&wrong, &honest]).await;
+        let mut query = query(Reader::Step, 9_940, HEAD);
+        query.open_topics = vec![TOPIC];
+        // The second read selects each event twice.
+        for filters in [Vec::new(), query.filters.clone()] {
+            query.filters = filters;
+            let logs = chain.read_logs(&query).await.unwrap();
+            let positions: Vec<_> = logs.iter().map(|log| (log.block.number, log.index)).collect();
+            assert_eq!(positions, honest.positions(), "{name}");
         }
     }
 }
