@@ -14,6 +14,7 @@ use super::anchor::Anchor;
 use super::learned::{CapturedRead, LogQuery};
 use super::notes::Notes;
 use super::tasks::{Block, Call, Log, RecordedReads, TextOrHex};
+use super::transaction::is_selected;
 
 /// Derives a synthetic hash for a block that is recorded only by number.
 pub(super) fn synthetic_hash(block: u64) -> B256 {
@@ -129,6 +130,18 @@ impl RecordedChain {
         ChainReadError::Unavailable("tasks.toml has no entry for this read".to_owned())
     }
 
+    /// `index` applies unless the log has its own.
+    fn event(&self, log: &Log, index: u32) -> EventLog {
+        EventLog {
+            address: log.address,
+            topics: log.topics.clone(),
+            data: log.data.0.clone(),
+            block: self.block(log.block),
+            tx: log.tx.unwrap_or_else(|| synthetic_hash(log.block)),
+            index: log.log_index.unwrap_or(index),
+        }
+    }
+
     fn block(&self, number: u64) -> BlockRef {
         if number == self.bound.number { self.bound } else { BlockRef { number, hash: synthetic_hash(number) } }
     }
@@ -224,15 +237,44 @@ impl ChainReader for RecordedChain {
                 && (topics0.is_empty() || topic.is_some_and(|topic| topics0.contains(topic)))
         };
         let logs = self.reads.logs.iter().filter(wanted).zip(0..);
-        let event = |(log, index): (&Log, u32)| EventLog {
-            address,
-            topics: log.topics.clone(),
-            data: log.data.0.clone(),
-            block: self.block(log.block),
-            tx: log.tx.unwrap_or_else(|| synthetic_hash(log.block)),
-            index: log.log_index.unwrap_or(index),
+        Ok(logs.map(|(log, index)| self.event(log, index)).collect())
+    }
+
+    async fn open_logs(
+        &self,
+        filters: &[EventFilter],
+        open_topics: &[B256],
+        from: u64,
+        to: u64,
+    ) -> Result<Vec<EventLog>, ChainReadError> {
+        let is_wanted = |log: &EventLog| {
+            let is_open = log.topics.first().is_some_and(|topic| open_topics.contains(topic));
+            (from..=to).contains(&log.block.number) && (is_open || is_selected(filters, log))
         };
-        Ok(logs.map(event).collect())
+        // They are numbered together, so that a factory's event precedes those of its new contract.
+        let recorded: Vec<EventLog> = self
+            .reads
+            .logs
+            .iter()
+            .filter(|log| log.chain == self.id)
+            .zip(0..)
+            .map(|(log, index)| self.event(log, index))
+            .collect();
+        if let Some(chain) = self.real.as_ref().filter(|_| recorded.is_empty()) {
+            let mut read = eigenshift_chain::LogQuery::new(filters.to_vec(), from, to);
+            read.open_topics = open_topics.to_vec();
+            read.bound = Some(self.real_header(chain.as_ref(), self.bound.number).await?.block);
+            let logs = chain.read_logs(&read).await.map_err(read_error)?;
+            self.reads.captured.add(CapturedRead::OpenLogs(logs.clone()));
+            return Ok(logs);
+        }
+        let mut logs = match &self.test_chain {
+            Some(chain) => chain.open_logs(filters, open_topics, from, to).await?,
+            None => Vec::new(),
+        };
+        logs.retain(|log| recorded.iter().all(|replacement| replacement.address != log.address));
+        logs.extend(recorded.into_iter().filter(is_wanted));
+        Ok(logs)
     }
 
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
@@ -334,6 +376,21 @@ block = 95
             assert!(matches!(chain.header(Some(90), bound).await, Err(ChainReadError::Unavailable(_))));
         }
         assert_eq!(chain.missed.take(), ["[[task.header]]\nblock = 90\ntime = 0\n"]);
+    }
+
+    #[tokio::test]
+    async fn recorded_logs_of_any_contract_keep_their_order_and_come_once() {
+        let open = B256::repeat_byte(1);
+        let other = B256::repeat_byte(2);
+        let logs = [(3, open), (9, other), (4, other), (2, open), (9, open)].map(|(byte, topic)| {
+            format!("[[task.log]]\naddress = \"{}\"\nblock = 95\ntopics = [\"{topic}\"]\n", Address::repeat_byte(byte))
+        });
+        let tasks =
+            parse(&format!("[[task]]\nname = \"first\"\nrequest = \"\"\nblock = 100\n{}", logs.concat())).unwrap();
+        let factory = [EventFilter { address: Address::repeat_byte(9), topics0: Vec::new() }];
+        let chain = tasks.tasks[0].chain(None);
+        let read = chain.open_logs(&factory, &[open], 90, 99).await.unwrap();
+        assert_eq!(read.iter().map(|log| log.index).collect::<Vec<_>>(), [0, 1, 3, 4]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -27,6 +27,8 @@ pub enum CapturedRead {
     Call(Call),
     Header(Block),
     Logs(LogQuery, Vec<EventLog>),
+    /// Events of any contract on the AVS's chain.
+    OpenLogs(Vec<EventLog>),
     Http(Exchange),
     /// Marks a step of shared state. It may start and end inside a block, so its events keep their positions.
     Step,
@@ -85,6 +87,11 @@ impl CapturedReads {
                 CapturedRead::Logs(query, logs) => {
                     for log in logs {
                         events.insert((query.chain, log.block.number, log.index), log_table(query.chain, log, is_step));
+                    }
+                }
+                CapturedRead::OpenLogs(logs) => {
+                    for log in logs {
+                        events.insert((None, log.block.number, log.index), log_table(None, log));
                     }
                 }
                 CapturedRead::Http(exchange) => entries.push(("http", exchange.table())),

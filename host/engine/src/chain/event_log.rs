@@ -51,11 +51,19 @@ pub(crate) struct Pager {
     source_reader: SourceReader,
     /// Set if the events are read only once, and a mistake is permanent: see [`LogQuery::bound`].
     pub bound: Option<BlockRef>,
+    /// Selects events of the AVS's chain besides the feed's: see [`LogQuery::open_topics`].
+    pub open_topics: Vec<B256>,
 }
 
 impl Default for Pager {
     fn default() -> Self {
-        Self { span: MAX_SPAN_BLOCKS, max_span: MAX_SPAN, source_reader: SourceReader::default(), bound: None }
+        Self {
+            span: MAX_SPAN_BLOCKS,
+            max_span: MAX_SPAN,
+            source_reader: SourceReader::default(),
+            bound: None,
+            open_topics: Vec::new(),
+        }
     }
 }
 
@@ -111,6 +119,7 @@ impl Pager {
     async fn read_blocks(&mut self, chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Vec<Event>, Error> {
         let Some(source) = &feed.source else {
             let mut query = LogQuery::new(feed.filters_in(from, to), from, to);
+            query.open_topics.clone_from(&self.open_topics);
             query.bound = self.bound;
             query.is_permanent = self.bound.is_some();
             return Ok(chain.read_logs(&query).await?.into_iter().map(Event::of_own_chain).collect());

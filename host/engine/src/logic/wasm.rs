@@ -95,12 +95,12 @@ impl WasmCallbacks {
     /// Gives a plugin with shared state its files. A shadow stores nothing in them.
     #[must_use]
     pub fn with_state(self, store: &Arc<Store>, is_shadow: bool) -> Self {
-        let settings = self.plugin.manifest().state.as_ref().map(|table| table.settings(self.service.service_manager));
-        let chain = Arc::clone(&self.chain);
-        Self {
-            shared_map: settings.map(|settings| SharedState::new(Arc::clone(store), settings, chain, is_shadow)),
-            ..self
-        }
+        let shared_map = self.plugin.manifest().state.as_ref().map(|table| {
+            let settings = table.settings(self.service.service_manager);
+            SharedState::new(Arc::clone(store), settings, Arc::clone(&self.chain), is_shadow)
+                .with_open_topics(table.open_topics())
+        });
+        Self { shared_map, ..self }
     }
 
     /// None if instances are reused, because a result may then depend on earlier calls.

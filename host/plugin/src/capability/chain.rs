@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use eigenshift_state::{Draft, Timestamps};
-use eigenshift_types::logic::CallError;
+use eigenshift_types::logic::{CallError, EventFilter};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, CollectTree, EventLog};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -86,6 +86,19 @@ pub trait ChainReader: Send + Sync {
         to: u64,
         bound: BlockRef,
     ) -> Result<Vec<EventLog>, ChainReadError>;
+
+    /// Like [`logs`](Self::logs), for the logs that match a filter, or that any contract has emitted with one of the `open_topics`. Only
+    /// the test of a step reads them; a plugin cannot.
+    async fn open_logs(
+        &self,
+        filters: &[EventFilter],
+        open_topics: &[B256],
+        from: u64,
+        to: u64,
+    ) -> Result<Vec<EventLog>, ChainReadError> {
+        let _ = (filters, open_topics, from, to);
+        Err(ChainReadError::Unavailable("this reader needs a contract's address".to_owned()))
+    }
 
     /// Returns the header of a block of the chain that ends in `bound`. If `number` is `None`, returns the header of
     /// `bound`.

@@ -42,7 +42,7 @@ fn includes_chain(bolder: &SourceChain, other: &SourceChain) -> bool {
     bolder.id == other.id && bolder.lag <= other.lag && (other.finalized || !bolder.finalized)
 }
 
-fn events(address: &dyn fmt::Display, topics: &[B256]) -> String {
+fn events(address: &dyn fmt::Display, topics: &[impl fmt::Display]) -> String {
     if topics.is_empty() {
         return format!("every event of {address}");
     }
@@ -63,9 +63,14 @@ fn trigger(trigger: &Trigger) -> Ask {
     Ask { what, max: None }
 }
 
-fn folded(StateEvents { address, topics }: &StateEvents) -> Ask {
-    let emitter = address.map_or(Receiver::ServiceManager, Receiver::Contract);
-    Ask { what: format!("shared state from {}", events(&emitter, topics)), max: None }
+fn folded(StateEvents { address, signatures, topics }: &StateEvents) -> Ask {
+    let names: Vec<String> =
+        signatures.iter().map(ToString::to_string).chain(topics.iter().map(ToString::to_string)).collect();
+    let emitter = match address {
+        Receiver::Any => "any contract; anybody can emit them, and the node reads them all".to_owned(),
+        one => one.to_string(),
+    };
+    Ask { what: format!("shared state from {}", events(&emitter, &names)), max: None }
 }
 
 fn includes_topics(wider: &[B256], other: &[B256]) -> bool {
@@ -162,7 +167,9 @@ impl Manifest {
         existing_asks.extend(self.chains.iter().filter(was_read).map(chain));
         let was_folded = |new: &&StateEvents| {
             let mut old = before.state.iter().flat_map(|state| &state.events);
-            old.any(|old| old.address == new.address && includes_topics(&old.topics, &new.topics))
+            old.any(|old| {
+                [Receiver::Any, new.address].contains(&old.address) && includes_topics(&old.topics0(), &new.topics0())
+            })
         };
         existing_asks.extend(self.state.iter().flat_map(|state| &state.events).filter(was_folded).map(folded));
         let is_new =

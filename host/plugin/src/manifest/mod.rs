@@ -23,6 +23,7 @@
 
 mod asks;
 mod chains;
+mod event;
 mod read;
 #[cfg(feature = "schema")]
 mod schema;
@@ -47,6 +48,7 @@ use serde::{Deserialize, Deserializer};
 use crate::egress::Rule;
 pub use asks::Ask;
 pub use chains::SourceChain;
+pub use event::EventSignature;
 #[cfg(feature = "schema")]
 pub use schema::schema;
 pub use shared_state::{StateEvents, StateTable};

@@ -136,6 +136,9 @@ impl Manifest {
             if state.events.is_empty() {
                 return refuse("state", "no event would reach the map: add [[state.events]]".to_owned());
             }
+            if let Some(fix) = state.open_filter_fix() {
+                return refuse("state", fix);
+            }
             if manifest.observe.is_some() || manifest.agree == Some(true) {
                 return refuse("state", "`step` gives every response: remove [observe] and agree".to_owned());
             }

@@ -5,8 +5,11 @@ use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 use serde::Deserialize;
 
-use super::values::{Emitter, Fixed, List, Number, One, entries};
-use super::{KIB, MIB};
+use super::values::{Fixed, List, Number, One, entries};
+use super::{EventSignature, KIB, MIB, Receiver};
+
+/// Anybody can emit an event with an open topic, and every operator must read it.
+const MAX_OPEN_TOPICS: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -52,20 +55,57 @@ impl Default for StateTable {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub struct StateEvents {
-    /// The contract that emits the events: `service-manager`, or an address on the AVS's chain.
-    #[serde(with = "One::<Emitter>")]
-    pub address: Option<Address>,
-    /// The first topics of the events. Without this key, all events of the contract.
+    /// The contract that emits the events: `service-manager`, an address on the AVS's chain, or `any` for all contracts, such as a factory's.
+    /// `any` needs `signatures` or `topics`, at most 16 in all such filters together. Nodes of release 0.5 refuse it.
+    #[serde(with = "One::<Receiver>")]
+    pub address: Receiver,
+    /// The events, with the types of their fields: `Transfer(address,address,uint256)`. Operators see them when they approve the plugin.
+    /// Nodes of release 0.5 refuse this key.
+    #[serde(default, with = "List::<EventSignature, 64>")]
+    pub signatures: Vec<EventSignature>,
+    /// Further events, by their first topics. Without this key and `signatures`, all events of the contract.
     #[serde(default, with = "List::<Fixed<32>, 64>")]
     pub topics: Vec<B256>,
 }
 
+impl StateEvents {
+    /// The first topics of all listed events. Empty for all events.
+    #[must_use]
+    pub fn topics0(&self) -> Vec<B256> {
+        self.signatures.iter().map(EventSignature::topic).chain(self.topics.iter().copied()).collect()
+    }
+}
+
 impl StateTable {
+    /// The first topics that select an event of any contract. [`StateTable::settings`] has the other filters.
+    #[must_use]
+    pub fn open_topics(&self) -> Vec<B256> {
+        let open = self.events.iter().filter(|events| events.address == Receiver::Any);
+        let mut topics: Vec<B256> = open.flat_map(StateEvents::topics0).collect();
+        topics.sort_unstable();
+        topics.dedup();
+        topics
+    }
+
+    /// Returns the fix if the filters for any contract select too much.
+    pub(super) fn open_filter_fix(&self) -> Option<String> {
+        if self.events.iter().any(|events| events.address == Receiver::Any && events.topics0().is_empty()) {
+            return Some("address = \"any\" would select every event of the chain: add `signatures`".to_owned());
+        }
+        let count = self.open_topics().len();
+        (count > MAX_OPEN_TOPICS)
+            .then(|| format!("{count} events with address = \"any\" are too many: write at most {MAX_OPEN_TOPICS}"))
+    }
+
     #[must_use]
     pub fn settings(&self, service_manager: Address) -> Settings {
-        let filter = |events: &StateEvents| EventFilter {
-            address: events.address.unwrap_or(service_manager),
-            topics0: events.topics.clone(),
+        let filter = |events: &StateEvents| {
+            let address = match events.address {
+                Receiver::ServiceManager => service_manager,
+                Receiver::Contract(address) => address,
+                Receiver::Any => return None,
+            };
+            Some(EventFilter { address, topics0: events.topics0() })
         };
         Settings {
             bytes: self.bytes,
@@ -73,7 +113,7 @@ impl StateTable {
             blocks_per_step: self.blocks_per_step,
             whole_transactions: self.whole_transactions,
             timestamps: self.timestamps,
-            filters: self.events.iter().map(filter).collect(),
+            filters: self.events.iter().filter_map(filter).collect(),
         }
     }
 }

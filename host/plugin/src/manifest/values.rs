@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::str::FromStr;
 use std::time::Duration;
 
-use alloy_primitives::{Address, FixedBytes};
+use alloy_primitives::FixedBytes;
 use eigenshift_config::{FromText, ValueError};
 use eigenshift_types::{Amount, InvalidAmount, duration};
 #[cfg(feature = "schema")]
@@ -19,6 +19,7 @@ use serde::{Deserialize, Deserializer, de};
 use serde::{Serialize, Serializer, ser};
 
 use super::Import;
+use super::event::EventSignature;
 use super::transactions::{Function, Receiver};
 use crate::egress::{Rule, RuleError};
 
@@ -42,8 +43,10 @@ pub enum InvalidValue {
     Rule(#[from] RuleError),
     #[error("write \"service-manager\", \"any\", or 0x and 20 bytes in hexadecimal")]
     Receiver,
-    #[error("write \"service-manager\", or 0x and 20 bytes in hexadecimal")]
-    Emitter,
+    #[error(
+        "write an event like Transfer(address,address,uint256): not anonymous, and with ABI types only, a struct as (uint32,bytes)"
+    )]
+    Event,
     #[error("write a function like respond(uint32,bytes)")]
     Function,
     #[error("write an amount like 0.5 ether or 20 gwei")]
@@ -162,8 +165,6 @@ pub(super) struct Name<const MAX: u64>;
 /// 0x-prefixed hex of at most `MAX` bytes.
 pub(super) struct Hex<const MAX: u64>;
 pub(super) struct Fixed<const BYTES: usize>;
-/// A contract that emits events. `None` is the service manager.
-pub(super) struct Emitter;
 
 macro_rules! kinds {
     ($([$($generic:tt)*] $kind:ty => $value:ty, $parse:expr, $schema:expr;)*) => {$(
@@ -201,7 +202,7 @@ kinds! {
     [] Import => Self, import, json_schema!({ "enum": Import::ALL.map(Import::as_str) });
     [] Rule => Self, |text| parse_bounded(text, 300), pattern(1, 300, r"^https?://[^/?#@\s]+$");
     [] Receiver => Self, |text| parse_bounded(text, 42), pattern(3, 42, "^(service-manager|any|0x[0-9a-fA-F]{40})$");
-    [] Emitter => Option<Address>, emitter, pattern(15, 42, "^(service-manager|0x[0-9a-fA-F]{40})$");
+    [] EventSignature => Self, |text| parse_bounded(text, 1024), pattern(3, 1024, r"^(event )?[A-Za-z_$][A-Za-z0-9_$]*\(.*\)$");
     [] Function => Self, |text| parse_bounded(text, 1024), pattern(3, 1024, r"^[A-Za-z_$][A-Za-z0-9_$]*\(.*\)$");
     [] Amount => Self, amount, pattern(5, 96, "^[0-9][0-9.]* (ether|gwei|wei)$");
 }
@@ -228,14 +229,6 @@ fn bytes(text: &str, min: u64, max: u64) -> Option<Vec<u8>> {
 fn fixed_bytes<const BYTES: usize>(text: &str) -> Result<FixedBytes<BYTES>, InvalidValue> {
     let bytes = bytes(text, BYTES as u64, BYTES as u64).ok_or(InvalidValue::FixedHex { len: BYTES })?;
     Ok(FixedBytes::from_slice(&bytes))
-}
-
-fn emitter(text: &str) -> Result<Option<Address>, InvalidValue> {
-    match text.parse() {
-        Ok(Receiver::ServiceManager) => Ok(None),
-        Ok(Receiver::Contract(address)) => Ok(Some(address)),
-        Ok(Receiver::Any) | Err(_) => Err(InvalidValue::Emitter),
-    }
 }
 
 fn import(text: &str) -> Result<Import, InvalidValue> {

@@ -12,6 +12,12 @@ use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, EventLog, U256, k
 
 const EVENTS: &str = "[[state.events]]\naddress = \"service-manager\"\n";
 
+const SYNC: &str = "Sync(uint112,uint112)";
+
+fn filter(address: &str, signatures: &[impl std::fmt::Debug]) -> String {
+    format!("[[state.events]]\naddress = \"{address}\"\nsignatures = {signatures:?}\n")
+}
+
 fn parse(rest: &str) -> Result<Manifest, String> {
     Manifest::parse(&manifest(&format!("imports = [\"state\"]\n{rest}"), "")).map_err(|error| error.to_string())
 }
@@ -39,7 +45,8 @@ fn a_table_that_cannot_work_is_refused_with_its_fix() {
     assert!(parse(EVENTS).is_ok());
     for (rest, fix) in [
         ("[state]\n", "add [[state.events]]"),
-        ("[[state.events]]\naddress = \"any\"\n", "write \"service-manager\", or 0x"),
+        ("[[state.events]]\naddress = \"all\"\n", "write \"service-manager\", \"any\", or 0x"),
+        ("[[state.events]]\naddress = \"any\"\n", "add `signatures`"),
         (&format!("[state]\nevents-per-step = 0\n{EVENTS}"), "events-per-step"),
         (&format!("[state]\nbytes = 33_554_433\n{EVENTS}"), "state.bytes"),
         (&format!("[observe]\n{EVENTS}"), "remove [observe]"),
@@ -61,6 +68,60 @@ fn higher_limits_and_wider_filters_need_approval() {
     let timed = parse(&format!("[state]\ntimestamps = true\nwhole-transactions = true\n{EVENTS}")).unwrap();
     let asks: Vec<String> = timed.asks_beyond(&wide).iter().map(ToString::to_string).collect();
     assert_eq!(asks, ["the header of each block with events for shared state"]);
+}
+
+#[test]
+fn a_signature_is_shown_and_hashed_in_its_canonical_form() {
+    for (written, canonical) in [
+        ("Halved()", "Halved()"),
+        (
+            "event Transfer(address indexed owner, address indexed to, uint harmless)",
+            "Transfer(address,address,uint256)",
+        ),
+        ("Filled((uint, bytes)[] orders, int[2])", "Filled((uint256,bytes)[],int256[2])"),
+    ] {
+        let manifest = parse(&filter("service-manager", &[written])).unwrap();
+        let ask = format!("shared state from the events {canonical} of the service manager");
+        assert!(manifest.asks().iter().any(|shown| shown.to_string() == ask), "{written}");
+        assert_eq!(manifest.state.unwrap().settings(Address::ZERO).filters[0].topics0, [keccak256(canonical)]);
+    }
+    for wrong in
+        ["", "Sync", "Sync(uint113)", "A(Order)", "A((Order,bool))", "A(IPool.Key)", "A() anonymous", "A() is safe"]
+    {
+        let error = parse(&filter("service-manager", &[wrong])).unwrap_err();
+        assert!(error.contains("write an event like"), "{wrong}: {error}");
+    }
+}
+
+#[test]
+fn events_of_any_contract_need_their_own_approval() {
+    let new_asks = |after: &str, before: &str| -> Vec<String> {
+        parse(after).unwrap().asks_beyond(&parse(before).unwrap()).iter().map(ToString::to_string).collect()
+    };
+    let open = filter("any", &[SYNC]);
+    let named = filter("service-manager", &[SYNC]);
+    let hashed = format!("{EVENTS}topics = [\"{}\"]", keccak256(SYNC));
+    let ask = format!(
+        "shared state from the events {SYNC} of any contract; anybody can emit them, and the node reads them all"
+    );
+    for before in [EVENTS, named.as_str(), hashed.as_str(), filter("any", &["Halved()"]).as_str()] {
+        assert_eq!(new_asks(&open, before), [ask.as_str()], "{before}");
+    }
+    for (after, before) in [(&named, &hashed), (&hashed, &named), (&named, &open)] {
+        assert!(new_asks(after, before).is_empty(), "{after}");
+    }
+    assert_eq!(new_asks(EVENTS, &open).len(), 1);
+}
+
+#[test]
+fn all_filters_together_open_at_most_16_topics() {
+    let names: Vec<String> = (0..16).map(|number| format!("E{number}()")).collect();
+    let full = filter("any", &names);
+    let table = parse(&format!("{full}{}", filter("any", &["E0()"]))).unwrap().state.unwrap();
+    assert_eq!(table.open_topics().len(), 16);
+    assert!(table.settings(Address::ZERO).filters.is_empty());
+    let error = parse(&format!("{full}{}", filter("any", &[SYNC]))).unwrap_err();
+    assert!(error.contains("write at most 16"), "{error}");
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ impl Runner<'_> {
         while let Some(blocks) = page.unread() {
             let from = *blocks.start();
             let to = from.saturating_add(span).min(*blocks.end());
-            match read_events(chain, &settings, from..=to, task.reference_block).await {
+            match read_events(chain, &settings, &table.open_topics(), from..=to, task.reference_block).await {
                 Ok(events) => page.add(events, to),
                 Err(_) if to > from => span = (to - from) / 2,
                 Err(error) => return Err(CallError::Unavailable(error.to_string()).into()),
@@ -114,12 +114,17 @@ impl Runner<'_> {
 async fn read_events(
     chain: &dyn ChainReader,
     settings: &Settings,
+    open_topics: &[B256],
     blocks: RangeInclusive<u64>,
     bound: BlockRef,
 ) -> Result<Vec<EventLog>, ChainReadError> {
     let mut events = Vec::new();
-    for filter in &settings.filters {
-        events.extend(chain.logs(filter.address, &filter.topics0, *blocks.start(), *blocks.end(), bound).await?);
+    if open_topics.is_empty() {
+        for filter in &settings.filters {
+            events.extend(chain.logs(filter.address, &filter.topics0, *blocks.start(), *blocks.end(), bound).await?);
+        }
+    } else {
+        events = chain.open_logs(&settings.filters, open_topics, *blocks.start(), *blocks.end()).await?;
     }
     events.sort_by_key(|event| (event.block.number, event.index, event.address));
     events.dedup();

@@ -3,7 +3,7 @@
 use eigenshift_chain::{Chain, Error};
 use eigenshift_ledger::queue::Position;
 use eigenshift_state::{Page, Settings, Step};
-use eigenshift_types::BlockRef;
+use eigenshift_types::{B256, BlockRef};
 use futures::{StreamExt, stream};
 
 use crate::chain::event_log::Pager;
@@ -19,6 +19,10 @@ pub(super) struct Reading {
 }
 
 impl Reading {
+    pub fn set_open_topics(&mut self, topics: Vec<B256>) {
+        self.pager.open_topics = topics;
+    }
+
     pub fn finish(&mut self) {
         self.page = None;
     }

@@ -59,7 +59,14 @@ impl SharedState {
         Self { store, settings, chain, is_shadow, reading: Mutex::default() }
     }
 
-    /// Returns the response to a step, whose map is then durable. `fold` applies some of the events: see [`Calls`].
+    /// Also selects the events with these first topics, whichever contract emits them. They must be equal on all operators.
+    #[must_use]
+    pub fn with_open_topics(mut self, topics: Vec<B256>) -> Self {
+        self.reading.get_mut().set_open_topics(topics);
+        self
+    }
+
+    /// Returns the response to a step, whose map is then durable. `fold` applies the events; it is not called without any.
     pub async fn step(
         &self,
         task: &Task,
