@@ -29,6 +29,7 @@ mod earnings;
 mod eigenlayer;
 mod endpoints;
 mod events;
+mod factories;
 mod faults;
 mod fees;
 mod finality;

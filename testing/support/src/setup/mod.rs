@@ -45,6 +45,15 @@ pub fn safe_contracts() -> PathBuf {
     })
 }
 
+/// The npm package with Uniswap v2's contracts. `EIGENSHIFT_UNISWAP` overrides it.
+pub fn uniswap_contracts() -> PathBuf {
+    static FOLDER: Provided = OnceLock::new();
+    provide(&FOLDER, "EIGENSHIFT_UNISWAP", |workspace| {
+        let folder = packages::npm(workspace, &workspace.root.join("xtask/uniswap"), "uniswap", "Uniswap's contracts")?;
+        Ok(folder.join("node_modules/@uniswap/v2-core"))
+    })
+}
+
 /// A failure is cached too, so that the other tests in the process fail immediately instead of repeating the setup.
 type Provided = OnceLock<Result<PathBuf>>;
 
