@@ -89,7 +89,8 @@ abstract contract SharedState {
     /// @dev A contract that knows when there are no new events can return `NO_STEP`.
     /// @param isBehind whether the latest step has expired, or has left earlier blocks unread
     function stepInterval(bool isBehind) public view virtual returns (uint64) {
-        return isBehind ? 1 minutes : 1 hours;
+        // Less than a block of Ethereum, so that the next step is due as soon as this one is answered.
+        return isBehind ? 10 seconds : 1 hours;
     }
 
     /// @notice Returns whether the current map has this entry. A proof is valid only until the root changes.
@@ -154,6 +155,16 @@ abstract contract SharedState {
         _storeCheckpoint(Checkpoint({root: 0, nextBlock: firstBlock, nextLog: 0}));
         _sharedStateStorage().askedAt = 0;
         emit StateReset(firstBlock);
+    }
+
+    /// @dev Moves the checkpoint to the start of this block, so that the next step needs no logs of an idle period.
+    /// Call it only if no earlier block has an unread event: such events would be lost. It does nothing while the
+    /// latest step is open or expired, because that step's answer must follow the checkpoint that it was asked with.
+    function _skipIdleBlocks() internal {
+        SharedStateStorage storage state = _sharedStateStorage();
+        if (state.deadline != 0 || state.nextBlock >= block.number) return;
+        state.nextBlock = uint64(block.number);
+        state.nextLog = 0;
     }
 
     /// @dev Also closes the open step.

@@ -87,7 +87,7 @@ contract Points is AvsBase, SharedState, Owned {
     }
 
     function stepInterval(bool isBehind) public view override returns (uint64) {
-        return isBehind && _interval > 1 minutes ? 1 minutes : _interval;
+        return isBehind && _interval > 10 seconds ? 10 seconds : _interval;
     }
 
     function responseWindow() public view override returns (uint64) {

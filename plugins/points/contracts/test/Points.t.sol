@@ -78,6 +78,23 @@ contract PointsTest is AvsTest {
         avs.setTiming(1, 0);
     }
 
+    /// @dev Blocks take 12 seconds, and the timer of `avs.toml` fires every 15. Each transaction is in the next block.
+    function test_aHundredStepsOfABacklogTakeLessThanAnHourOnEthereum() public {
+        avs.setTiming(1 hours, 15 minutes);
+        uint256 time = 12;
+        for (uint64 i = 1; i <= 100; i++) {
+            uint256 firing = time - time % 15 + 15;
+            cheats.warp(firing - firing % 12);
+            cheats.assertTrue(avs.isStepDue());
+            cheats.warp(firing - firing % 12 + 12);
+            avs.advance();
+            time = firing - firing % 12 + 24;
+            cheats.warp(time);
+            answer(avs, avs.count() - 1, abi.encode(SharedState.Checkpoint(0, i, 0)), 67);
+        }
+        cheats.assertTrue(time < 1 hours);
+    }
+
     function test_theFirstStepOfTheTokenReadsItsMint() public {
         PointsToken token = new PointsToken(checker, address(this), 5, 900);
         (SharedState.Checkpoint memory checkpoint,) = token.sharedState();

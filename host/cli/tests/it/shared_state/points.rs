@@ -38,6 +38,7 @@ sol! {
     function claim(address account, Holder holder, bytes32[] proof);
     function claimed(address account) returns (uint256);
     function setTiming(uint64 interval, uint64 window);
+    function resetState(uint64 firstBlock);
     function holder(uint256 number) returns (address);
     function scatter(uint256 seed, uint32 count, uint32 holders);
 }
@@ -63,12 +64,15 @@ pub struct Points {
     owner: Wallet,
 }
 
-fn write_bundle(folder: &Path, token: Address, version: &str, events_per_step: u32) {
+/// Without `events_per_step`, the timer and the size of a step are the example's.
+fn write_bundle(folder: &Path, token: Address, version: &str, events_per_step: Option<u32>) {
     let manifest = std::fs::read_to_string(components().join("points.avs.toml")).unwrap();
     let mut manifest: toml::Table = manifest.parse().unwrap();
     manifest["version"] = version.into();
-    manifest["trigger"][0]["every"] = "1s".into();
-    manifest["state"]["events-per-step"] = events_per_step.into();
+    if let Some(count) = events_per_step {
+        manifest["trigger"][0]["every"] = "1s".into();
+        manifest["state"]["events-per-step"] = count.into();
+    }
     manifest["state"]["events"][0]["address"] = token.to_string().into();
     std::fs::write(folder.join("avs.toml"), manifest.to_string()).unwrap();
     std::fs::copy(components().join("points.wasm"), folder.join("plugin.wasm")).unwrap();
@@ -89,6 +93,11 @@ impl Points {
 
     /// Starts a cluster that takes one step after the other.
     pub async fn start_at(workspace: Workspace, holders: u32, events_per_step: u32) -> Self {
+        Self::start_paced(workspace, holders, Some(events_per_step)).await
+    }
+
+    /// Without `events_per_step`, the cluster has the example's timer and steps.
+    pub async fn start_paced(workspace: Workspace, holders: u32, events_per_step: Option<u32>) -> Self {
         let owner = development_wallet().unwrap();
         let deployer = setup(&workspace.chain, &workspace.env, &owner);
         let code = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
@@ -126,7 +135,7 @@ impl Points {
     }
 
     pub fn write_bundle(&self, folder: &Path, version: &str, events_per_step: u32) {
-        write_bundle(folder, self.token, version, events_per_step);
+        write_bundle(folder, self.token, version, Some(events_per_step));
     }
 
     pub fn folder(&self, number: usize) -> PathBuf {
@@ -181,6 +190,22 @@ impl Points {
 
     pub async fn set_window(&self, window: u64) {
         self.owner().send(self.contract, setTimingCall { interval: 0, window }.abi_encode()).await.unwrap();
+    }
+
+    /// Has the operators fold all transfers again, with the example's interval. Returns how many seconds of chain time that takes.
+    pub async fn replay(&self) -> u64 {
+        let workspace = self.workspace();
+        let timing = setTimingCall { interval: 3600, window: Self::WINDOW_SECONDS };
+        self.owner().send(self.contract, timing.abi_encode()).await.unwrap();
+        let start = workspace.chain.head().await.unwrap().timestamp;
+        self.owner().send(self.contract, resetStateCall { firstBlock: 0 }.abi_encode()).await.unwrap();
+        let mut known = Checkpoint::default();
+        while known.nextBlock <= self.last_block {
+            let probe = async || Some(self.checkpoint().await).filter(|checkpoint| *checkpoint != known);
+            let next = workspace.until("the next step is answered", probe).await;
+            known = next;
+        }
+        workspace.chain.head().await.unwrap().timestamp - start
     }
 
     /// Mines one block with a transaction for each number of transfers. Leaves the chain paused.

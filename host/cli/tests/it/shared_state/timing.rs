@@ -109,3 +109,21 @@ async fn timing_of_200000_transfers_among_50000_holders() {
     points.until_held(OPERATORS, root, 1).await;
     report("from the start of a new member until it has the map", start.elapsed(), Duration::from_secs(30));
 }
+
+/// Ten steps show the pace, because the timer sets it as long as a step fits between two firings.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: `cargo xtask bench timing`"]
+async fn timing_of_catching_up() {
+    const BACKLOG: u32 = 100_000;
+    let mut workspace = Points::workspace_for_start().await;
+    workspace.set_program(std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask bench timing`").as_ref());
+    let mut points = Points::start_paced(workspace, HOLDERS, None).await;
+    while points.transfers < BACKLOG {
+        points.scatter(&[EVENTS_PER_STEP]).await;
+    }
+    let seconds = points.replay().await;
+    println!("{BACKLOG} transfers are folded in {seconds} s of chain time");
+    let projected = Duration::from_secs(seconds * 1_000_000 / u64::from(BACKLOG));
+    report("a million transfers at that pace", projected, Duration::from_secs(3600));
+    points.settle().await;
+}

@@ -36,6 +36,20 @@ contract ScoresTest is AvsTest {
         cheats.assertFalse(avs.isStepDue());
     }
 
+    function test_aStepSkipsIdleBlocksButNoUnreadEvent() public {
+        avs.award(ALICE, 4);
+        cheats.roll(10);
+        avs.advance();
+        answer(avs, 0, _checkpoint(4, 10), 67);
+        cheats.roll(500);
+        avs.award(ALICE, 1);
+        cheats.roll(600);
+        avs.halve();
+        avs.advance();
+        SharedState.Step memory step = abi.decode(questionOf(avs, 1).request, (SharedState.Step));
+        cheats.assertTrue(keccak256(abi.encode(step.start)) == keccak256(_checkpoint(4, 500)));
+    }
+
     function test_anAnswerWithTooLittleStakeIsRefused() public {
         avs.award(ALICE, 5);
         cheats.roll(10);
