@@ -139,8 +139,11 @@ async function replay({ nextBlock, nextLog }, lastBlock) {
   for await (const log of transferLogs(lastBlock)) {
     if (Number(log.blockNumber) === nextBlock && Number(log.logIndex) >= nextLog) break;
     const [, sender, receiver] = log.topics;
-    changeBalance(holders, sender, -BigInt(log.data), BigInt(log.blockNumber));
-    changeBalance(holders, receiver, BigInt(log.data), BigInt(log.blockNumber));
+    const value = BigInt(log.data);
+    const available = sender === ZERO_WORD ? value : (holders.get(sender)?.balance ?? 0n);
+    const moved = value < available ? value : available;
+    changeBalance(holders, sender, -moved, BigInt(log.blockNumber));
+    changeBalance(holders, receiver, moved, BigInt(log.blockNumber));
     transfers++;
   }
   return { holders, transfers };

@@ -33,6 +33,15 @@ fn points_are_balance_times_blocks_wherever_the_steps_end() {
 }
 
 #[test]
+fn a_transfer_credits_only_what_it_debits() {
+    // As with WETH, Alice gets 100 units before each transfer, without an event.
+    let events = [transfer(1, Address::ZERO, ALICE, 30), transfer(1, ALICE, BOB, 100), transfer(1, ALICE, BOB, 100)];
+    let mut holders = testing::shared_map();
+    assert_eq!(Plugin::step(&events, &mut holders), Ok(()));
+    assert_eq!(holders.scan().collect::<Vec<_>>(), [Ok((ALICE, holder(0, 0, 1))), Ok((BOB, holder(30, 0, 1)))]);
+}
+
+#[test]
 fn the_transfer_of_an_nft_is_ignored() {
     let mut event = transfer(1, Address::ZERO, ALICE, 1);
     event.topics.push(ALICE.into_word());
