@@ -6,7 +6,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use alloy_sol_types::sol;
 use eigenshift_chain::networks::Network;
 use eigenshift_chain::registry::history::has_state;
 use eigenshift_chain::{Chain, Header, batch};
@@ -16,6 +15,7 @@ use eigenshift_types::{Address, Bundle};
 use serde::Serialize;
 
 use crate::probe::probe;
+use crate::steps::stepIntervalCall;
 
 /// The number of blocks whose state geth keeps without an archive.
 pub const FULL_NODE_STATES: u64 = 128;
@@ -29,10 +29,6 @@ const GRACE_MS: u64 = 10_000;
 const MIN_GRACE_MS: u64 = 3_000;
 /// With less, an attempt does not survive a change of leader.
 const MIN_EXPIRY_MS: u64 = 10_000;
-
-sol! {
-    function stepInterval(bool isBehind) returns (uint64);
-}
 
 /// The time between two blocks, in milliseconds. Never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -205,7 +201,7 @@ async fn header(chain: &dyn Chain, number: u64) -> Option<Header> {
 }
 
 /// Formats milliseconds in the largest unit of which they hold two.
-fn rounded(ms: u64) -> String {
+pub(crate) fn rounded(ms: u64) -> String {
     let units = [(3_600_000, "hours"), (60_000, "minutes"), (1000, "seconds")];
     let (length, unit) = units.into_iter().find(|(length, _)| ms >= 2 * length).unwrap_or((1, "ms"));
     format!("{} {unit}", ms.saturating_add(length / 2) / length)

@@ -50,6 +50,7 @@
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
 //! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
 //! - [`block_time`]: how long a count of blocks lasts on a chain, and which counts are too short.
+//! - [`confirmations`]: whether they outlast the response window. [`steps`]: how far the shared map has come.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
 //! - [`releases`]: finds members that are too old for a feature. [`replies`]: chooses among the replies of members.
 //!
@@ -69,6 +70,7 @@ pub mod block_time;
 mod channel;
 pub mod check;
 pub mod config;
+pub mod confirmations;
 pub mod diagnosis;
 pub mod doctor;
 mod error;
@@ -82,6 +84,7 @@ pub mod releases;
 pub mod replies;
 mod run;
 mod source_chains;
+pub mod steps;
 pub mod transactions;
 
 pub use applications::Reloader;

@@ -9,11 +9,14 @@ use eigenshift_chain::{Chain, Error, EthereumChain, GasPrice, registry};
 use eigenshift_types::{Address, Amount, Registry, RegistryKind, U256};
 
 use crate::probe::probe;
+use crate::steps::sharedStateCall;
 
 /// The calldata floor under Amsterdam (EIP-7976). Before it, a byte costs at most 40.
 pub const FLOOR_GAS_PER_BYTE: u32 = 64;
 /// What `Fees` adds to an answer, rounded up.
 const SETTLEMENT_GAS: u64 = 50_000;
+/// What `advance()` takes without `Fees`, rounded down.
+const ADVANCE_GAS: u64 = 65_000;
 /// As in `Fees` and `AvsBase`.
 const UNPRICED_BYTES: u64 = 1024;
 const DEFAULT_MAX_REQUEST_BYTES: u32 = 60 * 1024;
@@ -119,6 +122,7 @@ struct Conditions {
     max_request_bytes: u32,
     terms: Option<abi::Terms>,
     prices: Option<abi::FeePrices>,
+    has_steps: bool,
 }
 
 /// An ordinary answer at the current prices.
@@ -126,6 +130,8 @@ struct Conditions {
 pub struct Forecast {
     pub cost: Amount,
     pub refund: Amount,
+    /// What the leader pays to ask for a step. `None` without shared state.
+    pub advance_cost: Option<Amount>,
     /// Also those that only an unusual answer meets.
     pub gaps: Vec<Gap>,
 }
@@ -149,6 +155,7 @@ impl Forecast {
                 .unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
             terms: probe(chain, contract, abi::termsCall {}).await?,
             prices: probe(chain, contract, abi::feePricesCall {}).await?,
+            has_steps: probe(chain, contract, sharedStateCall {}).await?.is_some(),
         }))
     }
 
@@ -171,9 +178,12 @@ impl Forecast {
     }
 
     fn of(conditions: &Conditions) -> Self {
-        let Conditions { gas, price, data_fee, max_request_bytes, terms, prices } = *conditions;
+        let Conditions { gas, price, data_fee, max_request_bytes, terms, prices, has_steps } = *conditions;
+        let advance_cost = has_steps.then(|| Amount(U256::from(ADVANCE_GAS) * U256::from(price.total())));
         let cost = Amount((U256::from(gas.usual) * U256::from(price.total())).saturating_add(data_fee));
-        let Some(terms) = terms else { return Self { cost, refund: Amount::default(), gaps: vec![Gap::NoFees] } };
+        let Some(terms) = terms else {
+            return Self { cost, refund: Amount::default(), advance_cost, gaps: vec![Gap::NoFees] };
+        };
         let tip = U256::from(price.tip);
         let max_tip = U256::from(terms.maxTip);
         let refunded_data_fee = U256::from(terms.dataFee);
@@ -195,13 +205,19 @@ impl Forecast {
             (prices.is_none(), Gap::OldContract),
         ];
         let gaps = gaps.into_iter().filter_map(|(applies, gap)| applies.then_some(gap)).collect();
-        Self { cost, refund: Amount(refund + refunded_data_fee), gaps }
+        Self { cost, refund: Amount(refund + refunded_data_fee), advance_cost, gaps }
     }
 }
 
 impl fmt::Display for Forecast {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "an answer costs about {} now, and about {} comes back", self.cost.rounded(), self.refund.rounded())
+        write!(f, "an answer costs about {} now, and about {} comes back", self.cost.rounded(), self.refund.rounded())?;
+        let Some(cost) = self.advance_cost else { return Ok(()) };
+        write!(
+            f,
+            "; each step also costs the leader at least {} for `advance()`, which comes back only with `refundsAsker`",
+            cost.rounded()
+        )
     }
 }
 
@@ -236,6 +252,7 @@ mod tests {
                 premium: U72::ZERO,
             }),
             prices: Some(abi::FeePrices { gasPerByte: FLOOR_GAS_PER_BYTE, ..abi::FeePrices::default() }),
+            has_steps: false,
         };
         change(&mut conditions);
         Forecast::of(&conditions)
@@ -257,6 +274,12 @@ mod tests {
             assert!(matches!(&found.gaps[..], [gap] if gap.to_string().contains(fix)), "{fix}: {found:?}");
             assert_eq!(found.refund < found.cost, is_usual, "{fix}");
         }
+    }
+
+    #[test]
+    fn only_a_contract_with_steps_has_the_cost_of_asking() {
+        assert!(forecast(|it| it.has_steps = true).to_string().contains("`advance()`"));
+        assert!(!forecast(|_| {}).to_string().contains("`advance()`"));
     }
 
     #[test]

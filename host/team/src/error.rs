@@ -161,6 +161,10 @@ pub enum TeamError {
     /// The contract would refuse the answers of a cluster with these settings.
     #[error("the contract needs {key} = {needed}: correct that key under [cluster], or delete it")]
     ClusterDiffers { key: &'static str, needed: String },
+    /// The cluster would wait longer for a question's confirmations than the contract accepts its answer. On Ethereum and its
+    /// rollups, `"finalized"` takes 19 minutes or more.
+    #[error("{0}: lower `confirmations` under [cluster], or let the contract's `responseWindow()` return more")]
+    SlowConfirmations(String),
     /// `[contract]` names neither an artifact nor an address, so the launch stops after the checker.
     #[error(
         "the checker is ready: deploy your contract with the checker {0}, set `address` under [contract], and run this command again"
@@ -252,6 +256,7 @@ impl TeamError {
             Self::GasCap(_) => "team-gas-cap",
             Self::OtherChecker { .. } => "launch-other-checker",
             Self::ClusterDiffers { .. } => "launch-cluster-differs",
+            Self::SlowConfirmations(_) => "launch-slow-confirmations",
             Self::NoContract(_) => "launch-no-contract",
             Self::WouldRevert { .. } => "team-would-revert",
             Self::Outdated => "team-outdated",

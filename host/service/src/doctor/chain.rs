@@ -1,6 +1,7 @@
 //! Checks an AVS's chain: its endpoints, the counts of its blocks, the operator's registration and stake, and the sender.
 
 use eigenshift_chain::Chain;
+use eigenshift_chain::avs_base::responseWindowCall;
 use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, Amount};
 
@@ -9,7 +10,9 @@ use super::finding::Report;
 use super::machine::check_clock;
 use crate::ServiceError;
 use crate::block_time::{BlockTime, ShortCount};
+use crate::confirmations::{delay_ms, outlast_window};
 use crate::operator::Operator;
+use crate::probe::probe;
 use crate::run::AvsFiles;
 
 pub(super) async fn check_endpoints(operator: &Operator, report: &mut Report) {
@@ -54,6 +57,18 @@ pub(super) async fn check_block_counts(
     for warning in time.manifest_warnings(&operator.chain, operator.avs.service_manager, &files.bundle).await {
         report.add(&label, Warning(format!("tell the AVS's team that {warning}")));
     }
+}
+
+/// Warns if questions expire before they are confirmed. Other checks report an endpoint that fails.
+pub(super) async fn check_confirmations(
+    operator: &Operator,
+    settings: Option<&Settings>,
+    time: Option<BlockTime>,
+) -> Option<Finding> {
+    let delay = delay_ms(&operator.chain, settings?.confirmations, time).await?;
+    let window = probe(&operator.chain, operator.avs.service_manager, responseWindowCall {}).await.ok()??;
+    let problem = outlast_window(delay, window)?;
+    Some(Warning(format!("{problem}: tell the AVS's team, or lower `confirmations` with `eigenshift cluster set`")))
 }
 
 /// `cluster_quorums` is empty if the cluster's settings are unknown.

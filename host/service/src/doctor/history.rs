@@ -1,5 +1,5 @@
-//! Checks whether the endpoints keep what an old question needs: its logs, and any state that the plugin reads. Also checks whether
-//! nodes can count the contract's questions.
+//! Checks whether the endpoints keep what an old question needs: its logs, and any state that the plugin reads. Also checks the logs
+//! that the next step needs, and whether nodes can count the contract's questions.
 
 use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
@@ -9,10 +9,11 @@ use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, B256, BlockRef, Registry};
 
-use super::finding::Finding::{self, Note, Passed, Warning};
+use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use super::finding::Report;
 use crate::block_time::BlockTime;
 use crate::operator::Operator;
+use crate::steps::Steps;
 
 /// Every supported endpoint serves the logs of this many blocks in one request.
 const PROBE_BLOCKS: u64 = 10;
@@ -25,6 +26,7 @@ pub(super) async fn check(operator: &Operator, settings: Option<&Settings>, dead
         findings.extend(check_confirmed(chain, head, settings.confirmations).await);
     }
     findings.extend(check_table(operator, head).await);
+    findings.extend(check_checkpoint(chain, operator.avs.service_manager, head).await);
     for finding in findings {
         report.add(&format!("{} history", operator.avs.id), finding);
     }
@@ -45,12 +47,37 @@ pub(super) async fn check_retention(chain: &dyn Chain, newest: Header, deadline_
         }
     };
     let from = oldest.number;
-    let to = from.saturating_add(PROBE_BLOCKS - 1).min(newest.block.number);
-    // No event matches. `logs` fails instead of returning nothing if the endpoint has pruned the range.
-    let logs = chain.logs(&LogFilter { address: Address::ZERO, topics0: vec![B256::ZERO], from, to }).await;
+    let logs = probe_logs(chain, from, newest).await;
     let state = has_state(chain, oldest.hash).await;
     let block_time = BlockTime::read(chain).await;
-    describe(from, logs.map(drop), state, key, block_time).into()
+    describe(from, logs, state, key, block_time).into()
+}
+
+/// No event matches. `logs` fails instead of returning nothing if the endpoint has pruned the range.
+async fn probe_logs(chain: &dyn Chain, from: u64, newest: Header) -> Result<(), Error> {
+    let to = from.saturating_add(PROBE_BLOCKS - 1).min(newest.block.number);
+    chain.logs(&LogFilter { address: Address::ZERO, topics0: vec![B256::ZERO], from, to }).await.map(drop)
+}
+
+/// Probes the block at which the next step of shared state begins, which can be older than any open question.
+async fn check_checkpoint(chain: &dyn Chain, contract: Address, head: Header) -> Option<Finding> {
+    let steps = Steps::read(chain, contract).await.ok()??;
+    let logs = probe_logs(chain, steps.next_block.min(head.block.number), head).await;
+    Some(describe_checkpoint(steps.next_block, steps.interval_seconds.is_none(), logs))
+}
+
+fn describe_checkpoint(block: u64, is_idle: bool, logs: Result<(), Error>) -> Finding {
+    const REMEDY: &str = "add an endpoint that keeps logs for longer to `rpc`";
+    match logs {
+        Ok(()) => Passed(format!("the endpoint has the logs of block {block}, the shared map's checkpoint")),
+        Err(error) if is_idle => Warning(format!(
+            "cannot read the logs of block {block}, the shared map's checkpoint. No step is due now, but the next one needs \
+             them unless the contract calls `_skipIdleBlocks`: ask the AVS's team, or {REMEDY} ({error})"
+        )),
+        Err(error) => Failed(format!(
+            "cannot read the logs of block {block}, the shared map's checkpoint, so this node signs no step: {REMEDY} ({error})"
+        )),
+    }
 }
 
 fn describe(
@@ -131,6 +158,14 @@ async fn check_table(operator: &Operator, head: Header) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pruned_checkpoint_fails_unless_the_contract_is_idle() {
+        let pruned = || Err(Error::Unavailable("pruned".to_owned()));
+        assert!(matches!(describe_checkpoint(5, false, Ok(())), Passed(_)));
+        assert!(matches!(describe_checkpoint(5, false, pruned()), Failed(_)));
+        assert!(matches!(describe_checkpoint(5, true, pruned()), Warning(_)));
+    }
 
     #[test]
     fn pruned_state_is_a_note_and_pruned_logs_are_a_warning() {

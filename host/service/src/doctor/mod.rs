@@ -188,6 +188,9 @@ async fn check_avs(
             if let Some(time) = block_time {
                 chain::check_block_counts(&operator, &files, settings, time, report).await;
             }
+            if let Some(finding) = chain::check_confirmations(&operator, settings, block_time).await {
+                report.add(&label("confirmations"), finding);
+            }
             history::check(&operator, settings, deadline_ms, report).await;
             sources::check(&operator, &files, deadline_ms, report).await;
             let findings = scheme::check(&operator, settings).await;

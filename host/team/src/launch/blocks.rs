@@ -4,8 +4,32 @@ use eigenshift_bls::Curve;
 use eigenshift_config::toml::from_str;
 use eigenshift_service::block_time::{BlockTime, FULL_NODE_STATES};
 use eigenshift_service::config::ClusterConfig;
+use eigenshift_service::confirmations::{delay_ms, outlast_window};
 use eigenshift_types::Address;
 use toml::Table;
+
+use crate::calls::responseWindowCall;
+use crate::simulation::{Call, decode, read_contract};
+use crate::{Step, Team, TeamError};
+
+/// Fails if questions can expire before they are confirmed. `steps` may deploy the contract.
+pub(super) async fn check_confirmations(
+    team: &Team,
+    steps: &[Step],
+    contract: Address,
+    cluster: &Table,
+    time: Option<BlockTime>,
+) -> Result<(), TeamError> {
+    let Ok(config) = from_str::<ClusterConfig>(&cluster.to_string()) else { return Ok(()) };
+    let Ok(settings) = config.settings(Address::ZERO.into(), Curve::Bn254) else { return Ok(()) };
+    let Some(delay) = delay_ms(&team.chain, settings.confirmations, time).await.filter(|ms| *ms > 0) else {
+        return Ok(());
+    };
+    let reads = vec![Call::of(contract, &responseWindowCall {})];
+    let mut replies = read_contract(&team.chain, team.file.owner, steps, contract, reads).await?.into_iter();
+    let problem = decode::<responseWindowCall>(replies.next()).and_then(|window| outlast_window(delay, window));
+    problem.map_or(Ok(()), |problem| Err(TeamError::SlowConfirmations(problem)))
+}
 
 /// `cluster` is the descriptor's `[cluster]`. Other checks report an invalid one.
 pub(super) fn remarks(cluster: &Table, time: BlockTime) -> Vec<String> {

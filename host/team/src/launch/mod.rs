@@ -78,7 +78,13 @@ pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamErro
         // A team may renounce its ownership later.
         let is_new = !contract.exists() || lock.service_manager != Some(contract.address);
         let cluster = check_contract(team, &steps, contract.address, state.checker.address, is_new).await?;
-        if let Some(time) = BlockTime::read(&team.chain).await {
+        let time = BlockTime::read(&team.chain).await;
+        match blocks::check_confirmations(team, &steps, contract.address, &cluster, time).await {
+            // A running cluster may have other settings than the file, and its team must still be able to add operators.
+            Err(error @ TeamError::SlowConfirmations(_)) if !is_new => (team.progress)(&format!("# warning: {error}")),
+            checked => checked?,
+        }
+        if let Some(time) = time {
             for remark in blocks::remarks(&cluster, time) {
                 (team.progress)(&format!("# {remark}"));
             }

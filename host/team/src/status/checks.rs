@@ -1,6 +1,7 @@
 //! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
 
 use eigenshift_engine::logic::observed::max_value_bytes;
+use eigenshift_service::confirmations::outlast_window;
 use eigenshift_service::diagnosis::{describe_counts, enumerate};
 use eigenshift_types::{Address, duration};
 use serde::Serialize;
@@ -8,6 +9,7 @@ use serde::Serialize;
 use super::blocks::{block_counts, history};
 use super::facts::{Facts, OperatorFacts, OwnerKind, QuestionFacts, TableFacts};
 use super::schema::SchemaFacts;
+use super::shared_state::{state_copies, state_lag, state_signers};
 use crate::file::presets::is_standard_calculator;
 use crate::launch::FACTORY;
 use crate::operators::rough_duration;
@@ -109,6 +111,9 @@ checklist! {
     "block-counts" => block_counts,
     "history" => history,
     "request-size" => request_size,
+    "state-signers" => state_signers,
+    "state-lag" => state_lag,
+    "state-copies" => state_copies,
     "manifest" => manifest,
     "nodes" => nodes,
 }
@@ -120,7 +125,7 @@ fn those(facts: &Facts, selects: impl Fn(&OperatorFacts) -> bool) -> Option<Stri
     (!names.is_empty()).then(|| enumerate(&names))
 }
 
-fn weights(facts: &Facts) -> Weights {
+pub(super) fn weights(facts: &Facts) -> Weights {
     let registered = facts.operators.iter().filter(|operator| operator.is_registered);
     registered.map(|operator| (operator.address, operator.weights.clone())).collect()
 }
@@ -289,8 +294,11 @@ fn refunds(facts: &Facts) -> Outcome {
 
 fn margin_of_senders(facts: &Facts) -> Outcome {
     // The item `fees` warns of a contract without refunds.
-    if facts.margin_gaps.is_empty() || !facts.contract.has_fees {
+    if !facts.contract.has_fees || (facts.margin_gaps.is_empty() && facts.state.is_none()) {
         return ok(&facts.margin);
+    }
+    if facts.margin_gaps.is_empty() {
+        return unchecked(&facts.margin, "make sure that `advance()` has the modifier `refundsAsker`");
     }
     let text = format!("{}; {}", facts.margin, facts.margin_gaps.join("; "));
     warning(text, "set the keys under [fees], and run `eigenshift team launch`")
@@ -503,6 +511,10 @@ fn deadline(facts: &Facts) -> Outcome {
 
 fn confirmations(facts: &Facts) -> Outcome {
     let Some(settings) = &facts.settings else { return no_settings() };
+    let times = facts.confirmation_delay_ms.zip(facts.contract.response_window_seconds);
+    if let Some(problem) = times.and_then(|(delay_ms, window_seconds)| outlast_window(delay_ms, window_seconds)) {
+        return failure(problem, format!("lengthen `responseWindow()`, or lower `confirmations` {CHANGE_SETTING}"));
+    }
     match settings.confirmations {
         None => ok("operators wait for finality"),
         Some(0) => warning(

@@ -8,7 +8,7 @@ use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::printable;
 use eigenshift_service::join::{JoinError, first_status};
 use eigenshift_service::replies::most_common;
-use eigenshift_types::{ClusterId, Registry, Service};
+use eigenshift_types::{B256, ClusterId, Registry, Service};
 use futures::future::join_all;
 
 use super::facts::{Cluster, ClusterSettings, Member, Publishers};
@@ -29,6 +29,8 @@ pub(super) struct Replies {
     pub rollback: Option<String>,
     /// Each different report of missed questions, with the first member that sends it.
     pub missed: Vec<String>,
+    /// From each member with shared state: the root, and the number of members that it knows to have that map.
+    pub maps: Vec<(B256, usize)>,
     pub problems: Vec<String>,
 }
 
@@ -41,10 +43,13 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
     let mut plugins = Vec::new();
     let mut problems = Vec::new();
     let mut rollbacks = Vec::new();
+    let mut maps = Vec::new();
     let mut reporters = BTreeMap::new();
     for (url, result) in urls.into_iter().zip(results) {
         let plugin = result.as_ref().ok().and_then(|(_, status)| Structs::of_plugin(&status.bundles));
         let rollback = result.as_ref().ok().and_then(|(_, status)| status.questions.rollback.as_deref().map(printable));
+        let map = result.as_ref().ok().and_then(|(_, status)| status.state.as_ref());
+        let map = map.map(|state| (state.root, state.holders.len()));
         let tally = result.iter().flat_map(|(_, status)| &status.tally);
         let warnings: Vec<String> = tally.flat_map(TallyStatus::warnings).take(MAX_MISSED_REPORTS).collect();
         match result.map(|(_, status)| view(&status, service, registry, descriptor.cluster_id)) {
@@ -52,6 +57,7 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
                 views.push((url.as_str(), view));
                 plugins.extend(plugin);
                 rollbacks.extend(rollback);
+                maps.extend(map);
                 for warning in warnings {
                     reporters.entry(warning).or_insert(url);
                 }
@@ -62,7 +68,20 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
         }
     }
     let missed = reporters.into_iter().map(|(warning, url)| printable(&format!("{url} says that {warning}"))).collect();
-    Replies { plugin: most_common(&plugins).cloned(), rollback: rollbacks.pop(), missed, ..majority(&views, problems) }
+    Replies {
+        plugin: most_common(&plugins).cloned(),
+        rollback: rollbacks.pop(),
+        missed,
+        maps,
+        ..majority(&views, problems)
+    }
+}
+
+/// Returns the lower median of the counts for `root`, which one member among three cannot raise.
+pub(super) fn copies(maps: &[(B256, usize)], root: B256) -> Option<usize> {
+    let mut counts: Vec<usize> = maps.iter().filter(|(known, _)| *known == root).map(|(_, count)| *count).collect();
+    counts.sort_unstable();
+    counts.get(counts.len().checked_sub(1)? / 2).copied()
 }
 
 fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {

@@ -12,14 +12,16 @@ use eigenshift_ledger::Settings;
 use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::{MAX_DESCRIPTOR_BYTES, printable};
 use eigenshift_service::authority::Authority;
+use eigenshift_service::confirmations::delay_ms;
 use eigenshift_service::join::one_line;
 use eigenshift_service::margin::Forecast;
+use eigenshift_service::steps::Steps;
 use eigenshift_types::{Address, B256, Quorums, Service};
 
 use super::cluster::{self, Replies};
 use super::facts::{
     ClusterSettings, ContractFacts, DescriptorFacts, Facts, OperatorFacts, Owner, OwnerKind, Publishers, QuestionFacts,
-    TableFacts,
+    StateFacts, TableFacts,
 };
 use crate::abi::Fees;
 use crate::calls as abi;
@@ -38,7 +40,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let path = descriptor.map_or_else(|| launch::descriptor_path(team), Path::to_owned);
     let descriptor = tokio::task::block_in_place(|| read_descriptor(&path));
     let service = Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: snapshot.service_manager };
-    let Replies { view, plugin, rollback, missed, problems } = match &descriptor {
+    let Replies { view, plugin, rollback, missed, maps, problems } = match &descriptor {
         Ok(descriptor) => cluster::ask(&team.env, descriptor, &service, snapshot.registry()).await,
         Err(_) => Replies::default(),
     };
@@ -62,15 +64,18 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let operators = operators(&snapshot, &lock, &settings.quorums, newest.as_ref()).await?;
     let expected = operators.iter().filter(|operator| operator.is_allowed || operator.is_registered).count();
     let forecast = Forecast::read(&team.chain, snapshot.service_manager, file.registry_kind, expected).await?;
+    let steps = Steps::read(&team.chain, snapshot.service_manager).await?;
     Ok(Facts {
         registry_kind: file.registry_kind,
         block_time_ms: snapshot.block_time,
+        confirmation_delay_ms: delay_ms(&team.chain, settings.confirmations, snapshot.block_time).await,
         unfinished: unfinished(team).await?,
         owner: owner(&snapshot).await?,
         registrar: snapshot.set.map(|set| set.registrar),
         checker: snapshot.checker,
         contract: contract(&snapshot).await?,
         schema: super::schema::collect(&snapshot, &lock, plugin).await?,
+        state: steps.map(|steps| StateFacts { steps, copies: cluster::copies(&maps, steps.root) }),
         slashing,
         authority: Authority::read(&team.chain, &team.source, snapshot.registry()).await?,
         margin: forecast.to_string(),

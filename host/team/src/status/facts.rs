@@ -6,6 +6,7 @@ use eigenshift_engine::status::TallyStatus;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_service::authority::Authority;
 use eigenshift_service::block_time::BlockTime;
+use eigenshift_service::steps::Steps;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
 
@@ -16,6 +17,8 @@ pub struct Facts {
     pub registry_kind: RegistryKind,
     /// Of the AVS's chain. `None` if an unknown chain has no steady pace.
     pub block_time_ms: Option<BlockTime>,
+    /// The longest that a question waits for its confirmations. `None` if the chain does not show it.
+    pub confirmation_delay_ms: Option<u64>,
     /// What `team launch` would still do, or why it refuses the launch file.
     pub unfinished: Vec<String>,
     pub owner: Owner,
@@ -25,6 +28,8 @@ pub struct Facts {
     pub contract: ContractFacts,
     pub questions: QuestionFacts,
     pub schema: SchemaFacts,
+    /// `None` if the contract has no shared state.
+    pub state: Option<StateFacts>,
     /// Who can slash, in words. Empty for `operator-registry`.
     pub slashing: Vec<String>,
     /// Who can answer without stake.
@@ -92,6 +97,13 @@ pub struct QuestionFacts {
     pub chain_time: u64,
     /// One line for each different report of missed questions by a member.
     pub missed: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct StateFacts {
+    pub steps: Steps,
+    /// How many members have the current map: the median of the members' counts. `None` if none reports this root.
+    pub copies: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]

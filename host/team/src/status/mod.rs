@@ -6,6 +6,7 @@ mod cluster;
 mod collect;
 mod facts;
 mod schema;
+mod shared_state;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,6 @@ pub use checks::{CHECKS, Finding, Verdict, judge};
 pub use collect::collect;
 pub use facts::{
     Cluster, ClusterSettings, ContractFacts, DescriptorFacts, Facts, Member, OperatorFacts, Owner, OwnerKind,
-    Publishers, QuestionFacts, TableFacts,
+    Publishers, QuestionFacts, StateFacts, TableFacts,
 };
 pub use schema::{SchemaFacts, Structs};

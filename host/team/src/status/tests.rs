@@ -1,10 +1,11 @@
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_service::authority::Authority;
 use eigenshift_service::block_time::BlockTime;
-use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
+use eigenshift_service::steps::Steps;
+use eigenshift_types::{Address, B256, NodeId, Quorums, RegistryKind, Stake};
 
 use super::Verdict::{CheckYourself, Failure, Warning};
-use super::cluster::majority;
+use super::cluster::{copies, majority};
 use super::*;
 
 const DAY: u64 = 86_400;
@@ -57,6 +58,7 @@ fn ready() -> Facts {
     Facts {
         registry_kind: RegistryKind::OperatorSet,
         block_time_ms: None,
+        confirmation_delay_ms: Some(36_000),
         unfinished: Vec::new(),
         owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
         registrar: Some(account(61)),
@@ -82,6 +84,7 @@ fn ready() -> Facts {
             artifact_error: None,
             plugin: Some(structs(1, "a")),
         },
+        state: None,
         slashing: Vec::new(),
         table: Some(TableFacts {
             time: 1,
@@ -118,6 +121,41 @@ fn settings(facts: &mut Facts) -> &mut ClusterSettings {
 
 fn running(facts: &mut Facts) -> &mut Cluster {
     facts.cluster.as_mut().unwrap()
+}
+
+#[test]
+fn each_risk_to_the_shared_map_has_its_item() {
+    fn state(facts: &mut Facts) -> &mut StateFacts {
+        facts.state.as_mut().unwrap()
+    }
+    let cases: &[Case] = &[
+        (|_| {}, &[]),
+        (|f| f.operators[0].weights = vec![Stake::from(100_u128)], &[("state-signers", Warning)]),
+        (|f| f.operators.truncate(1), &[("state-signers", Warning)]),
+        (|f| f.operators.clear(), &[("state-signers", Warning)]),
+        (|f| state(f).steps.lag_seconds = Some(3 * DAY), &[("state-lag", Warning)]),
+        (|f| state(f).steps.lag_seconds = None, &[("state-lag", CheckYourself)]),
+        (|f| state(f).steps = Steps { lag_seconds: Some(3 * DAY), interval_seconds: None, ..state(f).steps }, &[]),
+        (|f| state(f).copies = Some(2), &[("state-copies", Warning)]),
+        (|f| state(f).copies = None, &[("state-copies", CheckYourself)]),
+    ];
+    let steps =
+        Steps { root: B256::repeat_byte(1), next_block: 9, lag_seconds: Some(60), interval_seconds: Some(3600) };
+    for (position, (change, expected)) in cases.iter().enumerate() {
+        let mut facts = Facts { state: Some(StateFacts { steps, copies: Some(3) }), ..ready() };
+        change(&mut facts);
+        let mut found: Vec<_> = judge(&facts).iter().map(|finding| (finding.name, finding.verdict)).collect();
+        assert!(found.contains(&("margin", CheckYourself)));
+        found.retain(|(name, verdict)| name.starts_with("state-") && *verdict != Verdict::Ok);
+        assert_eq!(found, expected.to_vec(), "case {position}");
+    }
+}
+
+#[test]
+fn neither_one_member_nor_an_old_root_raises_the_number_of_copies() {
+    let root = B256::repeat_byte(1);
+    assert_eq!(copies(&[(root, 9), (root, 2), (B256::ZERO, 9)], root), Some(2));
+    assert_eq!(copies(&[(B256::ZERO, 9)], root), None);
 }
 
 /// A change to [`ready`], and all items that are no longer ok.
@@ -224,6 +262,7 @@ const CASES: &[Case] = &[
     (|f| f.contract.response_window_seconds = None, &[("deadline", CheckYourself)]),
     (|f| settings(f).confirmations = Some(0), &[("confirmations", Warning)]),
     (|f| settings(f).confirmations = None, &[]),
+    (|f| f.confirmation_delay_ms = Some(DAY * 1000), &[("confirmations", Failure)]),
     (|f| f.block_time_ms = BlockTime::from_ms(12_000), &[("history", CheckYourself)]),
     (|f| f.block_time_ms = BlockTime::from_ms(200), &[("block-counts", Warning), ("history", CheckYourself)]),
     (

@@ -243,6 +243,16 @@ async fn bad_input_is_refused_before_the_first_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_launch_refuses_confirmations_that_outlast_the_response_window() {
+    let world = World::start().await;
+    // Finality then takes 60 days.
+    world.chain.raw_request("anvil_mine", json!([4, 30 * 86_400])).await.unwrap();
+    let file = world.launch_file(RegistryKind::OperatorRegistry, &[]);
+    let text = format!("{file}[cluster]\nconfirmations = \"finalized\"");
+    assert_eq!(refusal(&world, &text, &key(&world)).await, "launch-slow-confirmations");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_launch_never_changes_an_existing_set() {
     let world = World::start().await;
     let text = with_sender(&world, RegistryKind::OperatorSet);
