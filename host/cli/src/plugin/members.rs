@@ -33,6 +33,7 @@ pub(crate) struct View {
     pub source_chains: Vec<ChainView>,
     /// Present if the AVS has shared state.
     pub state: Option<serde::de::IgnoredAny>,
+    pub state: Option<StateView>,
 }
 
 impl View {
@@ -51,6 +52,11 @@ impl View {
 #[derive(Debug, Deserialize)]
 pub(crate) struct ChainView {
     pub id: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct StateView {
+    pub next_block: u64,
 }
 
 #[derive(Debug, Deserialize)]

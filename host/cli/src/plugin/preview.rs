@@ -23,6 +23,8 @@ pub(super) struct Preview {
     /// The questions and the filters before the activation.
     questions: Option<QuestionsStatus>,
     old: Option<Vec<FilterStatus>>,
+    /// The block of the shared map's checkpoint before the activation. `None` without shared state.
+    checkpoint: Option<u64>,
     shown: BTreeSet<String>,
 }
 
@@ -49,6 +51,7 @@ impl Preview {
         let Some((url, view)) = replies.median(|view| (view.bundles.activations, view.questions.open)) else { return };
         if self.questions.is_none() && view.bundles.active != self.digest {
             self.questions = Some(view.questions.clone());
+            self.checkpoint = view.state.as_ref().map(|state| state.next_block);
             if view.questions.sweep.is_some() {
                 self.old = members.filters(url, view.bundles.active).await;
             }
@@ -66,7 +69,7 @@ impl Preview {
     /// Prints what it has not printed before.
     pub(super) fn show(&mut self) {
         let Some(questions) = &self.questions else { return };
-        if let Some(line) = reopened(questions)
+        if let Some(line) = self.checkpoint.map(continued).or_else(|| reopened(questions))
             && self.shown.insert(line.clone())
         {
             println!("{line}");
@@ -78,6 +81,14 @@ impl Preview {
             }
         }
     }
+}
+
+/// Unlike questions, the events of shared state are never read again.
+fn continued(checkpoint: u64) -> String {
+    format!(
+        "this version keeps the shared map: its `step` and its [[state.events]] apply from the checkpoint at its activation, \
+         block {checkpoint} or later; earlier events are read again only if the contract calls `_resetState`"
+    )
 }
 
 fn reopened(QuestionsStatus { open, declined, waiting_triggers, sweep, .. }: &QuestionsStatus) -> Option<String> {
