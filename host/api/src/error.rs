@@ -138,6 +138,7 @@ impl From<QueryRejection> for ApiError {
         let (name, why) = text.split_once(": ").unwrap_or(("a value", &text));
         let hint = match name {
             "found" | "force" => format!("write {name} as true or false"),
+            "root" => "write root as 0x and 64 hexadecimal digits".to_owned(),
             "signature" => "write signature as 0x and two hexadecimal digits for each byte".to_owned(),
             _ => format!("write {name} as a whole number"),
         };

@@ -51,6 +51,8 @@ struct Public {
     query_lock: Arc<Mutex<()>>,
     /// Held while the node queries the other members.
     peer_query_lock: Arc<Mutex<()>>,
+    /// Throttles listings of shared maps, so that a client that pages in a loop never holds `query_lock`.
+    listing_lock: Arc<Mutex<()>>,
 }
 
 /// The listener's routes, grouped by the middleware that they need.
@@ -85,6 +87,7 @@ fn all_routes() -> Groups {
         others: page::routes::<Public>()
             .with(route!(get, "/v1/avs/{avs}/tasks/{index}/answers", answers))
             .with(route!(get, "/v1/avs/{avs}/questions/explain", explain))
+            .with(route!(get, "/v1/avs/{avs}/state", state::list_entries))
             .with(route!(post, "/v1/avs/{avs}/join/challenge", members::challenge))
             .with(route!(post, "/v1/avs/{avs}/join", members::join))
             .with(route!(post, "/v1/avs/{avs}/join/statement", members::join_with_statement))
@@ -97,7 +100,14 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
     let Groups { health, reports, queries, others } = all_routes();
     let checker = HealthChecker::new(env.clone(), avss.clone(), data_dir, io_pool);
     let health: Router = health.router.with_state(checker.clone());
-    let public = Public { env, avss, checker, query_lock: Arc::default(), peer_query_lock: Arc::default() };
+    let public = Public {
+        env,
+        avss,
+        checker,
+        query_lock: Arc::default(),
+        peer_query_lock: Arc::default(),
+        listing_lock: Arc::default(),
+    };
     // These routes wait for a health check before they take the throttle lock: the wait uses no CPU, and must not block other queries.
     let reports = reports
         .router
@@ -112,6 +122,7 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .merge(health)
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
+        .layer(middleware::from_fn(state::allow_any_origin))
 }
 
 /// Describes the public listener's routes.

@@ -38,7 +38,7 @@ pub use questions::{
     SweepStatus, WaitingTrigger, archive_advice,
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
-pub use shared_map::{StateProof, StateStatus};
+pub use shared_map::{StateEntry, StatePage, StateProof, StateStatus};
 pub use stakes::NeededOperator;
 pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,

@@ -27,7 +27,7 @@ mod tree;
 
 pub use calls::Calls;
 pub use draft::{Draft, SetError};
-pub use map::{FileError, Map};
+pub use map::{FIRST_ENTRY, FileError, Map, read_entries};
 pub use step::{Checkpoint, MAX_PAGE_BYTES, Page, Settings, Step, Timestamps, sharedStateCall};
 pub use tree::is_proof;
 

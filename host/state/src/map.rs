@@ -10,6 +10,8 @@ use crate::{MAX_BYTES, MAX_KEY_BYTES, MAX_KEYS, MAX_VALUE_BYTES};
 
 const FORMAT: u8 = 1;
 const LENGTHS_BYTES: usize = 4;
+/// The offset at which the entries of a file begin.
+pub const FIRST_ENTRY: usize = 1;
 
 /// A key and its value.
 pub(crate) type Entry<'a> = (&'a [u8], &'a [u8]);
@@ -40,6 +42,19 @@ fn entry_at(file: &[u8], offset: usize) -> Option<Entry<'_>> {
     let (&[a, b, c, d], rest) = file.get(offset..)?.split_first_chunk::<LENGTHS_BYTES>()?;
     let (key, rest) = rest.split_at_checked(u16::from_be_bytes([a, b]).into())?;
     Some((key, rest.get(..u16::from_be_bytes([c, d]).into())?))
+}
+
+/// Returns at most `limit` whole entries from the start of a part of a file, and the number of bytes that they take. It checks no
+/// hash, so it needs no more of the file.
+#[must_use]
+pub fn read_entries(part: &[u8], limit: usize) -> (Vec<Entry<'_>>, usize) {
+    let mut entries = Vec::new();
+    let mut offset = 0;
+    while let Some(entry) = entry_at(part, offset).filter(|entry| is_valid(*entry) && entries.len() < limit) {
+        offset += entry_bytes(entry);
+        entries.push(entry);
+    }
+    (entries, offset)
 }
 
 /// An immutable map, with its Merkle tree.
@@ -126,6 +141,11 @@ impl Map {
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         self.find(key).map(|(_, value)| value)
+    }
+
+    /// All entries, in the order of their keys.
+    pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        (0..self.key_count()).filter_map(|number| self.entry(number))
     }
 
     /// Returns a key's value, and the proof that OpenZeppelin's `MerkleProof` takes.

@@ -9,6 +9,7 @@
 
 mod connections;
 mod openapi;
+mod origins;
 mod overview;
 mod replies;
 

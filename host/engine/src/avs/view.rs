@@ -16,8 +16,8 @@ use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
 use crate::shared_map::ProofError;
 use crate::status::{
-    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TallyStatus,
-    TaskStatus, archive_advice,
+    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StatePage, StateProof,
+    TallyStatus, TaskStatus, archive_advice,
 };
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
@@ -159,6 +159,17 @@ impl AvsHandle {
     /// Returns an entry of the shared map with its proof, as of the last checkpoint that this node has read.
     pub fn prove_state(&self, key: Bytes) -> Result<StateProof, ProofError> {
         self.shared_map.prove(key)
+    }
+
+    /// Lists up to `limit` entries of the shared map with the root `root`, or else of the current one. `cursor` must come from the
+    /// previous page of that root.
+    pub async fn list_state(
+        &self,
+        root: Option<B256>,
+        cursor: Option<u32>,
+        limit: usize,
+    ) -> Result<StatePage, ProofError> {
+        self.shared_map.list(root, cursor, limit).await
     }
 
     /// Returns the task that would be created from `request` now, with the newest block as its reference block.

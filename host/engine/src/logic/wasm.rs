@@ -99,6 +99,7 @@ impl WasmCallbacks {
             let settings = table.settings(self.service.service_manager);
             SharedState::new(Arc::clone(store), settings, Arc::clone(&self.chain), is_shadow)
                 .with_open_topics(table.open_topics())
+                .with_types(table.key_type.clone(), table.value_type.clone())
         });
         Self { shared_map, ..self }
     }

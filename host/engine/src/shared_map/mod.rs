@@ -1,15 +1,17 @@
 //! Follows the contract's checkpoint: keeps its version of the shared map on this node, and serves it to members and users.
 //!
 //! - `keeper`: the loop that reads the checkpoint, downloads the map, counts its copies and removes old versions.
+//! - `listing`: the pages of entries that anybody can read.
 //! - `logic::shared_map` computes the steps.
 
 pub(crate) mod keeper;
+mod listing;
 
 use std::sync::Arc;
 
 use eigenshift_consensus::Refusal;
 use eigenshift_state::Map;
-use eigenshift_types::{B256, Bytes};
+use eigenshift_types::{Address, B256, Bytes};
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
@@ -18,8 +20,9 @@ use crate::logic::versions::PART_BYTES;
 use crate::peers::bodies::{Part, PartRequest};
 use crate::rpc::requests::RequestCode;
 use crate::status::{StateProof, StateStatus};
+use crate::util::payloads::decode_state;
 
-/// Why a node gives no proof of an entry in the shared map.
+/// Why a node gives no proof or listing of the shared map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProofError {
@@ -32,6 +35,16 @@ pub enum ProofError {
     /// The map has no such key. The node cannot prove that.
     #[error("the shared map {0} has no such key: give the key's ABI encoding, or wait for the next step")]
     UnknownKey(B256),
+    /// A node deletes a version once a later one is final. It has only those that it has computed or downloaded.
+    #[error(
+        "this node does not have the shared map {0}: start again without a root to get the current map, or ask another member"
+    )]
+    UnknownRoot(B256),
+    /// No entry begins at the cursor, or the cursor comes without its root.
+    #[error(
+        "invalid cursor: pass `root` and `cursor` of the previous page; if you did, this node's file is damaged, so ask another member"
+    )]
+    InvalidCursor,
 }
 
 impl ProofError {
@@ -42,6 +55,8 @@ impl ProofError {
             Self::NoState => "no-shared-state",
             Self::Missing => "state-missing",
             Self::UnknownKey(_) => "unknown-state-key",
+            Self::UnknownRoot(_) => "unknown-state-root",
+            Self::InvalidCursor => "invalid-state-cursor",
         }
     }
 
@@ -49,7 +64,8 @@ impl ProofError {
     #[must_use]
     pub const fn status(&self) -> u16 {
         match self {
-            Self::NoState | Self::UnknownKey(_) => 404,
+            Self::InvalidCursor => 400,
+            Self::NoState | Self::UnknownKey(_) | Self::UnknownRoot(_) => 404,
             Self::Missing => 503,
         }
     }
@@ -97,12 +113,26 @@ impl MapKeeper {
         })
     }
 
+    /// The types of keys and values that the active version declares.
+    fn types(&self) -> (Option<String>, Option<String>) {
+        let logic = self.ctx.active_logic();
+        let state = logic.as_ref().and_then(|logic| logic.shared_state());
+        state.map(|state| (state.key_type.clone(), state.value_type.clone())).unwrap_or_default()
+    }
+
+    /// A key of 20 bytes that the map lacks stands for the ABI encoding of that address.
     pub fn prove(&self, key: Bytes) -> Result<StateProof, ProofError> {
         self.store().ok_or(ProofError::NoState)?;
         let View { status: StateStatus { root, next_block, next_log, .. }, map } = self.view.lock().clone();
         let map = map.ok_or(ProofError::Missing)?;
+        let address = <[u8; 20]>::try_from(&key[..]).ok().filter(|_| map.get(&key).is_none());
+        let key = address.map_or(key, |address| Bytes::from(Address::new(address).into_word()));
         let (value, proof) = map.prove(&key).ok_or(ProofError::UnknownKey(root))?;
-        Ok(StateProof { root, next_block, next_log, key, value: Bytes::copy_from_slice(value), proof })
+        let (key_type, value_type) = self.types();
+        let decoded_key = key_type.and_then(|declared| decode_state(&declared, &key));
+        let decoded_value = value_type.and_then(|declared| decode_state(&declared, value));
+        let value = Bytes::copy_from_slice(value);
+        Ok(StateProof { root, next_block, next_log, key, value, proof, decoded_key, decoded_value })
     }
 
     /// Serves only from memory, so that no member can make this node read and hash old versions. Beyond the end of the file,

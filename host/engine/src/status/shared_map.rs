@@ -67,6 +67,39 @@ pub struct StateProof {
     pub value: Bytes,
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub proof: Vec<B256>,
+    /// The key as text, if it matches the manifest's `key-type`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded_key: Option<String>,
+    /// The value as text, if it matches the manifest's `value-type`. A long text is cut.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded_value: Option<String>,
+}
+
+/// Consecutive entries of one version of the shared map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct StatePage {
+    /// The version. Pass it with `cursor`.
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
+    pub root: B256,
+    /// The Solidity type of the keys, if the manifest declares it.
+    pub key_type: Option<String>,
+    /// The Solidity type of the values, if the manifest declares it.
+    pub value_type: Option<String>,
+    /// In ascending order of their keys' bytes.
+    pub entries: Vec<StateEntry>,
+    /// Selects the next page, on any member. None on the last page.
+    pub cursor: Option<u32>,
+}
+
+/// A key of the shared map, and its value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct StateEntry {
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
+    pub key: Bytes,
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
+    pub value: Bytes,
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ const ELLIPSIS: &str = "...";
 
 /// The length of a text that is searched or remembered.
 pub(crate) const SEARCHED_BYTES: usize = 1024;
+/// The length at which a decoded key or value of a shared map is cut.
+const STATE_TEXT_BYTES: usize = 4096;
 
 enum Kind {
     Bool,
@@ -251,6 +253,23 @@ fn decode(of: Option<&Type>, skipped: usize, payload: &[u8], size: usize, limit:
     }
 }
 
+/// Shows a key or a value of a shared map, which is the `abi.encode` of the Solidity type `declared`, as one printable line. None if
+/// the type is invalid, or the bytes do not match it.
+#[must_use]
+pub fn decode_state(declared: &str, encoded: &[u8]) -> Option<String> {
+    let fields = (declared.len() <= MAX_SCHEMA_BYTES).then(|| format!("({declared})"))?;
+    let of = Type::of_struct(&fields)?;
+    if of.size.is_some_and(|size| size != encoded.len()) {
+        return None;
+    }
+    let mut writer = Writer { text: String::new(), limit: STATE_TEXT_BYTES };
+    match writer.fields(&of, encoded) {
+        Ok(()) => Some(writer.text),
+        Err(Stop::TextFull) => Some(writer.text + ELLIPSIS),
+        Err(Stop::Mismatch | Stop::PayloadEnded) => None,
+    }
+}
+
 /// The types of one version's payloads. Its texts are one printable line, cut after `limit` bytes. A payload that does not
 /// match its type has none.
 #[derive(Default)]
@@ -330,6 +349,17 @@ mod tests {
         let payload = [vec![0xff; WORD], padded("ecb"), padded("ab")].concat();
         assert_eq!(shown("(int8 a, bytes32 b, bytes2)", &payload).unwrap(), r#"a -1, b "ecb", 0x6162"#);
         assert_eq!(shown("JSON", b"{\"a\":\n1}").unwrap(), "{\"a\": 1}");
+    }
+
+    #[test]
+    fn a_key_or_value_of_a_map_is_decoded_only_if_it_matches_its_type() {
+        assert_eq!(decode_state("address", &words(&[1])).unwrap(), format!("0x{:040}", 1));
+        assert_eq!(decode_state("(uint256 a, bool b)", &words(&[7, 1])).unwrap(), "(a 7, b true)");
+        assert_eq!(decode_state("(string name)", &one_string("a\n")).unwrap(), r#"(name "a\n")"#);
+        assert_eq!(decode_state("string", &[words(&[32, 2]), padded("ab")].concat()).unwrap(), r#""ab""#);
+        for (declared, encoded) in [("uint8", &[256][..]), ("uint8", &[1, 2]), ("string", &[32, 9]), ("adress", &[1])] {
+            assert_eq!(decode_state(declared, &words(encoded)), None, "{declared}");
+        }
     }
 
     #[test]

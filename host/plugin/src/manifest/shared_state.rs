@@ -5,7 +5,7 @@ use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 use serde::Deserialize;
 
-use super::values::{Fixed, List, Number, One, entries};
+use super::values::{Fixed, Line, List, Number, One, entries};
 use super::{EventSignature, KIB, MIB, Receiver};
 
 /// Anybody can emit an event with an open topic, and every operator must read it.
@@ -35,6 +35,13 @@ pub struct StateTable {
     #[serde(deserialize_with = "entries::<16, _, _>")]
     #[cfg_attr(feature = "schema", schemars(length(min = 1, max = 16)))]
     pub events: Vec<StateEvents>,
+    /// The Solidity type of the keys, such as `address`. `eigenshift state` and the node's page then decode them. They show a key
+    /// in hexadecimal if it does not match the type, or if the type is misspelled.
+    #[serde(with = "One::<Line<1024>>")]
+    pub key_type: Option<String>,
+    /// The Solidity type of the values, such as `uint256` or `(uint256 balance, uint64 lastBlock)`. It works like `key-type`.
+    #[serde(with = "One::<Line<1024>>")]
+    pub value_type: Option<String>,
 }
 
 impl Default for StateTable {
@@ -46,6 +53,8 @@ impl Default for StateTable {
             whole_transactions: false,
             timestamps: false,
             events: Vec::new(),
+            key_type: None,
+            value_type: None,
         }
     }
 }

@@ -13,6 +13,7 @@ use eigenshift_types::{B256, Bytes, EventLog};
 use tokio::sync::Mutex;
 
 use self::events::Reading;
+pub(crate) use self::store::part_of;
 pub use self::store::{Meter, Store};
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
@@ -46,6 +47,9 @@ impl From<MapError> for CallError {
 pub struct SharedState {
     pub(crate) store: Arc<Store>,
     pub(crate) settings: Settings,
+    /// The Solidity types in which users see keys and values.
+    pub(crate) key_type: Option<String>,
+    pub(crate) value_type: Option<String>,
     chain: Arc<dyn Chain>,
     is_shadow: bool,
     /// Held during a step, which bounds the memory.
@@ -56,7 +60,13 @@ impl SharedState {
     /// All versions of an AVS's logic must have the same `store`. A shadow, whose responses are never signed, stores nothing.
     #[must_use]
     pub fn new(store: Arc<Store>, settings: Settings, chain: Arc<dyn Chain>, is_shadow: bool) -> Self {
-        Self { store, settings, chain, is_shadow, reading: Mutex::default() }
+        Self { store, settings, key_type: None, value_type: None, chain, is_shadow, reading: Mutex::default() }
+    }
+
+    /// Declares the Solidity types of keys and values, such as `address`. They affect only how entries are shown.
+    #[must_use]
+    pub fn with_types(self, key_type: Option<String>, value_type: Option<String>) -> Self {
+        Self { key_type, value_type, ..self }
     }
 
     /// Also selects the events with these first topics, whichever contract emits them. They must be equal on all operators.

@@ -43,6 +43,13 @@ fn parse_name(path: &Path) -> Option<(u64, B256)> {
     Some((block.parse().ok()?, root.parse().ok()?))
 }
 
+/// Like [`Store::read_part`], for a version in memory.
+pub(crate) fn part_of(map: &Map, offset: usize, max: usize) -> (Bytes, usize) {
+    let length = map.file().len();
+    let start = offset.min(length);
+    (map.file().slice(start..length.min(start + max)), length)
+}
+
 /// An AVS's files, and the two versions that it keeps in memory.
 pub struct Store {
     env: Env,
@@ -95,6 +102,31 @@ impl Store {
                 store.env.disk.remove(&path)?;
             }
             Ok(None)
+        })
+        .await
+    }
+
+    /// Returns up to `max` bytes of a version's file from `offset` on, and the file's length. It hashes nothing and caches nothing,
+    /// so that readers of old versions cannot delay a step. The bytes may therefore be damaged.
+    pub(crate) async fn read_part(
+        self: &Arc<Self>,
+        root: B256,
+        offset: usize,
+        max: usize,
+    ) -> Result<Option<(Bytes, usize)>, MapError> {
+        if let Some(map) = self.cached(root) {
+            return Ok(Some(part_of(&map, offset, max)));
+        }
+        self.run(move |store| {
+            let Some(File { path, .. }) = store.files()?.into_iter().find(|file| file.root == root) else {
+                return Ok(None);
+            };
+            let file = store.env.disk.open(&path)?;
+            let length = file.len()?.min(MAX_BYTES) as usize;
+            let start = offset.min(length);
+            let mut part = vec![0; max.min(length - start)];
+            file.read_at(start as u64, &mut part)?;
+            Ok(Some((Bytes::from(part), length)))
         })
         .await
     }

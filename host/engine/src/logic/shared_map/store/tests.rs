@@ -51,6 +51,24 @@ fn a_result_survives_a_restart_but_a_shadows_result_is_not_stored() {
 }
 
 #[test]
+fn an_earlier_version_is_read_in_parts_without_memory_until_it_is_removed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, charged) = open(folder.path());
+    let [earlier, latest] = [1, 2].map(|version| commit(&store, version, version.into()).unwrap());
+    let before = charged.load(Ordering::Relaxed);
+    let read = |root, offset| block_on(store.read_part(root, offset, 1000)).unwrap();
+    for (version, root) in [(1, earlier), (2, latest)] {
+        let map = draft(version).commit();
+        for offset in [0, 1000, 1024, usize::MAX] {
+            assert_eq!(read(root, offset), Some(part_of(&map, offset, 1000)));
+        }
+    }
+    assert_eq!(charged.load(Ordering::Relaxed), before);
+    block_on(store.remove_before(2, [latest; 2])).unwrap();
+    assert_eq!(read(earlier, 0), None);
+}
+
+#[test]
 fn a_truncated_or_altered_file_counts_as_missing_and_is_removed() {
     let damages: [fn(&mut Vec<u8>); 3] = [|file| file.truncate(500), |file| file[500] ^= 1, Vec::clear];
     for damage in damages {
