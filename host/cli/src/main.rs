@@ -164,6 +164,8 @@ pub(crate) enum CliError {
     #[error("{code}: {0}", code = .0.code())]
     Lookup(#[from] questions::LookupError),
     #[error("{code}: {0}", code = .0.code())]
+    State(#[from] questions::StateError),
+    #[error("{code}: {0}", code = .0.code())]
     Release(#[from] eigenshift_release::ReleaseError),
     #[error("{code}: {0}", code = .0.code())]
     Source(#[from] eigenshift_release::SourceError),

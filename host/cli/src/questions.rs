@@ -4,6 +4,7 @@
 //! - `list` and `explain` need no token. `source` asks the nodes, `agreement` chooses among their replies, and `legacy`
 //!   asks those of release 0.3.
 //! - `summary`, `story` and `json` format the replies, and `replay` builds the command that reproduces a failure.
+//! - `entry` is `eigenshift state`, and `map` downloads the shared map for it.
 
 mod agreement;
 pub mod entry;
@@ -12,6 +13,7 @@ mod explain;
 mod json;
 mod legacy;
 mod list;
+mod map;
 mod name;
 mod replay;
 mod source;
@@ -27,6 +29,7 @@ use eigenshift_config::number_parser;
 use eigenshift_engine::avs::questions::QuestionName;
 
 pub(crate) use self::error::LookupError;
+pub(crate) use self::map::StateError;
 use self::name::parse_question;
 pub(crate) use self::story::version;
 pub(crate) use self::summary::{print, print_diagnoses};

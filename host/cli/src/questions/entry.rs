@@ -1,18 +1,28 @@
-//! `eigenshift state`: fetch an entry of an AVS's shared map, with its proof.
+//! `eigenshift state`: read an AVS's shared map. Members are untrusted, so entries are checked against the root.
+
+use std::io::Write;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use eigenshift_engine::decode_state;
 use eigenshift_engine::status::StateProof;
+use eigenshift_env::Env;
+use eigenshift_env::files::file_io_error;
 use eigenshift_service::replies::most_common;
 use eigenshift_state::{MAX_KEY_BYTES, is_proof};
 use eigenshift_types::{Address, B256, Bytes, U256};
 
-use super::source::{QuestionSourceArgs, Source};
+use super::map::{Holders, MapSourceArgs};
 use crate::CliError;
 
 #[derive(Subcommand, Debug)]
 pub enum StateCommand {
     /// Print an entry of the shared map, and the Merkle proof that the contract's `stateContains` takes.
     Get(GetArgs),
+    /// Download the shared map, check it against its root, and print all entries.
+    List(VersionArgs),
+    /// Download the shared map, check it against its root, and write it to a file: a backup, or the input of `plugin test --map`.
+    Export(ExportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -21,10 +31,28 @@ pub struct GetArgs {
     #[arg(value_parser = parse_key)]
     key: Bytes,
     #[command(flatten)]
-    source: QuestionSourceArgs,
+    source: MapSourceArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct VersionArgs {
+    /// The map's root. It may be an earlier one, while a member still has that version. [default: the current root, as most
+    /// members report it]
+    #[arg(long, value_name = "HASH")]
+    root: Option<B256>,
+    #[command(flatten)]
+    source: MapSourceArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct ExportArgs {
+    /// The file to write. An existing one is replaced atomically.
+    file: PathBuf,
+    #[command(flatten)]
+    version: VersionArgs,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -40,11 +68,19 @@ fn parse_key(text: &str) -> Result<Bytes, InvalidKey> {
     key.filter(|key: &Bytes| (1..=MAX_KEY_BYTES).contains(&key.len())).ok_or(InvalidKey)
 }
 
-pub async fn run(StateCommand::Get(args): StateCommand) -> Result<(), CliError> {
-    let source = Source::open(&args.source).await?;
+pub async fn run(command: StateCommand) -> Result<(), CliError> {
+    match command {
+        StateCommand::Get(args) => get(args).await,
+        StateCommand::List(args) => list(args).await,
+        StateCommand::Export(args) => export(args).await,
+    }
+}
+
+async fn get(args: GetArgs) -> Result<(), CliError> {
+    let holders = Holders::open(&args.source).await?;
     let mut entries = Vec::new();
     let mut refusal = None;
-    for (_, reply) in source.ask::<StateProof>(&format!("state/{}", args.key)).await {
+    for reply in holders.ask::<StateProof>(&format!("/{}", args.key)).await {
         match reply {
             Ok(entry) if entry.key == args.key && is_proof(entry.root, &entry.key, &entry.value, &entry.proof) => {
                 entries.push(entry);
@@ -53,19 +89,57 @@ pub async fn run(StateCommand::Get(args): StateCommand) -> Result<(), CliError> 
             Err(error) => refusal = Some(error),
         }
     }
+    // Members of release 0.5 agree on an entry without decoding it.
+    let undecoded = |entry: &StateProof| StateProof { decoded_key: None, decoded_value: None, ..entry.clone() };
+    let proofs: Vec<StateProof> = entries.iter().map(undecoded).collect();
     // A member can invent a root with a matching proof, but the contract refuses that.
-    let entry = most_common(&entries).ok_or_else(|| refusal.map_or(CliError::InvalidProof, CliError::Refused))?;
+    let chosen = most_common(&proofs).ok_or_else(|| refusal.map_or(CliError::InvalidProof, CliError::Refused))?;
+    entries.retain(|entry| undecoded(entry) == *chosen);
+    let entry = most_common(&entries).unwrap_or(chosen);
     if args.json {
         println!("{}", serde_json::to_string_pretty(entry).unwrap_or_default());
         return Ok(());
     }
     let proof: Vec<String> = entry.proof.iter().map(B256::to_string).collect();
     println!("root   {}, with the events before {}:{}", entry.root, entry.next_block, entry.next_log);
-    println!("key    {}\nvalue  {}\nproof  [{}]", entry.key, entry.value, proof.join(","));
-    let agreeing = entries.iter().filter(|other| *other == entry).count();
-    if agreeing < source.members.len() {
-        eprintln!("warning: only {agreeing} of {} members give this reply", source.members.len());
+    println!("key    {}{}", entry.key, decoded_line(entry.decoded_key.as_deref()));
+    println!("value  {}{}", entry.value, decoded_line(entry.decoded_value.as_deref()));
+    println!("proof  [{}]", proof.join(","));
+    if entries.len() < holders.urls.len() {
+        eprintln!("warning: only {} of {} members give this reply", entries.len(), holders.urls.len());
     }
+    Ok(())
+}
+
+/// An honest member has already escaped the characters that control a terminal or reorder text.
+fn decoded_line(decoded: Option<&str>) -> String {
+    let is_unsafe = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    decoded.filter(|text| !text.contains(is_unsafe)).map(|text| format!("\n       = {text}")).unwrap_or_default()
+}
+
+async fn list(args: VersionArgs) -> Result<(), CliError> {
+    let (version, map) = Holders::open(&args.source).await?.download(args.root).await?;
+    let show = |declared: Option<&str>, bytes: &[u8]| {
+        let decoded = declared.and_then(|declared| decode_state(declared, bytes));
+        decoded.unwrap_or_else(|| format!("0x{}", hex::encode(bytes)))
+    };
+    eprintln!("root {}, keys: {}", map.root(), map.key_count());
+    let mut out = std::io::stdout().lock();
+    for (key, value) in map.entries() {
+        let key = show(version.key_type.as_deref(), key);
+        // A reader such as `head` may close the pipe.
+        if writeln!(out, "{key} = {}", show(version.value_type.as_deref(), value)).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn export(ExportArgs { file, version }: ExportArgs) -> Result<(), CliError> {
+    let (_, map) = Holders::open(&version.source).await?.download(version.root).await?;
+    let path = std::path::absolute(&file).map_err(|error| file_io_error(&file, &error))?;
+    Env::real().disk.write_atomic(&path, map.file()).map_err(|error| file_io_error(&file, &error))?;
+    println!("{}: root {}, keys: {}, bytes: {}", file.display(), map.root(), map.key_count(), map.file().len());
     Ok(())
 }
 

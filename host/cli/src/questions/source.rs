@@ -28,7 +28,7 @@ pub struct QuestionSourceArgs {
     #[arg(long = "for", value_name = "DESCRIPTOR", conflicts_with_all = ["config", "avs"])]
     descriptor: Option<String>,
     #[command(flatten)]
-    avs: AvsArgs,
+    pub(super) avs: AvsArgs,
 }
 
 impl QuestionSourceArgs {

@@ -60,6 +60,9 @@ async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_
     let printed = workspace.command(3, &["state", "get", &holder.to_string(), "--json"]).success();
     let entry: StateProof = serde_json::from_str(&printed).unwrap();
     assert!(!points.claim(holder, &entry).await.is_zero());
+    workspace.command(3, &["state", "export", "exported.map", "--root", &entry.root.to_string()]).success();
+    let exported = std::fs::read(workspace.folder.path().join("exported.map")).unwrap();
+    assert!(points.files(3).iter().any(|path| std::fs::read(path).is_ok_and(|file| file == exported)));
     let absent = workspace.command(3, &["state", "get", "1"]);
     assert!(absent.code == Some(1) && absent.err.contains("unknown-state-key"), "{absent:#?}");
     let status = workspace.command(3, &["status"]).success();
