@@ -148,6 +148,17 @@ class Tab {
   }
 }
 
+/** Runs `body` with a page whose requests nothing intercepts, so that only the browser's own rules apply to them. */
+export async function withPlainPage(url, body) {
+  const page = await browser.newPage();
+  try {
+    await page.goto(url, { timeout: TIMEOUT_MS });
+    await body(page);
+  } finally {
+    await page.close();
+  }
+}
+
 /** Runs `body` with a new tab. `replies` has functions that answer in place of the node, by path. */
 export async function withTab(url, { replies = {}, viewport = DESKTOP, expectsFailures = false }, body) {
   const page = await browser.newPage();

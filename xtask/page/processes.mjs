@@ -1,7 +1,7 @@
 // Starts the real programs that the tests look at. All of them listen on loopback.
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -65,7 +65,22 @@ async function freePorts(count) {
   return ports;
 }
 
-const run = (...args) => promisify(execFile)(EIGENSHIFT, args, { timeout: TIMEOUT_MS });
+export const run = (...args) => promisify(execFile)(EIGENSHIFT, args, { timeout: TIMEOUT_MS });
+
+/** Runs the template `state` on one node. It asks only its first question, which awards 12 points, so the root then stays. */
+export async function startScores(context) {
+  const folder = await mkdtemp(join(tmpdir(), "eigenshift-page-"));
+  const create = ["plugin", "new", "scores", "--lang", "rust", "--template", "state"];
+  await promisify(execFile)(EIGENSHIFT, create, { cwd: folder, timeout: TIMEOUT_MS });
+  const project = join(folder, "scores");
+  await copyFile(join(EIGENSHIFT_COMPONENTS, "shared-scores.wasm"), join(project, "plugin.wasm"));
+  const dev = start(context, "scores", EIGENSHIFT, ["dev", project, "--operators", "1", "--every", "1h"]);
+  context.after(() => rm(folder, { recursive: true, force: true }));
+  const [, rpc] = await dev.says(/chain 31337 at (http:\S+)\s/);
+  const [, contract] = await dev.says(/service manager (0x[0-9a-fA-F]{40})/);
+  const [, url] = await dev.says(/entries and proofs at (http:[^v]+)\/v1\//);
+  return { ...dev, folder, rpc, contract, url };
+}
 
 /** One `[[avs]]` of operator `number`. */
 const avsSection = ({ id, rpc, number, member, serviceManager = SERVICE_MANAGER, chainId = 31337 }) => `

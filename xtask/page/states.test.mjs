@@ -168,6 +168,22 @@ export async function testViews(context, url) {
     assert.deepEqual(await tab.all(`${card} :is(.notice, .warn, .bad)`), []);
   });
 
+  const text = "<img src=x onerror=alert(1)>";
+  const entry = { root: hash(55), key: hash(7), value: "0x01", proof: [hash(8), hash(9)], decoded_value: text };
+  const withEntry = {
+    ...incident({ edit: (status) => (status.state = sharedState()) }),
+    [`${PATH}/state/0x${"7".padStart(64, "0")}`]: () => entry,
+  };
+  await check("a looked-up entry stays text", DASHBOARD, { replies: withEntry, viewport: PHONE }, async (tab) => {
+    await tab.has("#state-key");
+    await tab.page.type("#state-key", "7\n");
+    await tab.shows("#state-entry", entry.key, text, `[${entry.proof}]`);
+    assert.deepEqual(await tab.all("img", "tagName"), []);
+    await tab.picture("shared-state-entry");
+    await tab.page.type("#state-key", "x\n");
+    await tab.shows("#state-entry", "Enter an address");
+  });
+
   const waiting = story({ ...row(1), request: undefined, diagnosis: { ...row(0).diagnosis, cause: "delayed" } });
   for (const attempt of waiting.attempts) attempt.is_delayed = true;
   for (const operator of waiting.operators) operator.cause = "delayed";

@@ -2,7 +2,7 @@
 //
 // - Views: `node` lists the AVSs, `avs` is the dashboard of one, `story` explains a question, and `admin` signs the operator in for the
 //   `overview` of all AVSs.
-// - Parts of the dashboard: `diagnosis`, `chart`, `questions`, `rollout` and `cluster`.
+// - Parts of the dashboard: `diagnosis`, `chart`, `questions`, `rollout`, `cluster` and `entry`.
 // - Shared: `api` polls, `route` reads and writes the URL, `widgets` has the building blocks, and `format` and `abi` produce text.
 import { AdminView } from "./admin.js";
 import { NodeView } from "./node.js";

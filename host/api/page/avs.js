@@ -58,7 +58,7 @@ function Dashboard({ avs, poll, filters, problem }) {
         <div class="stack">
           <${Tallies} status=${status} />
           <${Rollout} status=${status} />
-          <${SharedState} status=${status} />
+          <${SharedState} avs=${avs} status=${status} />
           <${Operators} status=${status} />
           <${Proposals} proposals=${status.proposed_settings} />
           <${Endpoints} status=${status} />

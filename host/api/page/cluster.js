@@ -1,4 +1,5 @@
 // The cluster around the questions: the contracts' tally, operators, shared state, chain endpoints and proposed settings.
+import { Lookup } from "./entry.js";
 import { age, bytes, capitalized, count, duration, isHash, nodeList, plural, printable } from "./format.js";
 import { html } from "./preact.js";
 import { Card, Copyable, Icon, Meter, Notice, Quote, ShortHex, ShortList } from "./widgets.js";
@@ -65,8 +66,8 @@ export function Operators({ status }) {
   <//>`;
 }
 
-/** @param {{ status: Status }} props */
-export function SharedState({ status: { state, members } }) {
+/** @param {{ avs: string, status: Status }} props */
+export function SharedState({ avs, status: { state, members } }) {
   if (!state) return null;
   const isHeld = state.keys !== null;
   // Every node has the empty map, so a zero root without a map means that the node has not read the contract yet.
@@ -83,6 +84,7 @@ export function SharedState({ status: { state, members } }) {
         <//>`
       }
       ${hasCheckpoint && html`<ul class="rows"><${MapSize} state=${state} /><${Copies} holders=${state.holders} members=${members} /></ul>`}
+      ${hasCheckpoint && html`<${Lookup} avs=${avs} root=${state.root} />`}
     </div>
   <//>`;
 }

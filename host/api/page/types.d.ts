@@ -99,6 +99,15 @@ export interface Endpoint {
   refuses: Record<string, string>;
 }
 
+export interface StateProof {
+  root: Hex;
+  key: Hex;
+  value: Hex;
+  proof: Hex[];
+  decoded_key?: string;
+  decoded_value?: string;
+}
+
 export interface StateStatus {
   root: Hex;
   blocks_behind: number;

@@ -17,7 +17,7 @@ macro_rules! page_file {
 }
 
 /// The files that the page loads: path, content type and content. They are not part of the API, so the OpenAPI document omits them.
-const FILES: [(&str, &str, &str); 19] = [
+const FILES: [(&str, &str, &str); 20] = [
     page_file!("licences.txt", "text/plain; charset=utf-8"),
     page_file!("style.css", "text/css; charset=utf-8"),
     page_file!("abi.js", JAVASCRIPT),
@@ -28,6 +28,7 @@ const FILES: [(&str, &str, &str); 19] = [
     page_file!("chart.js", JAVASCRIPT),
     page_file!("cluster.js", JAVASCRIPT),
     page_file!("diagnosis.js", JAVASCRIPT),
+    page_file!("entry.js", JAVASCRIPT),
     page_file!("format.js", JAVASCRIPT),
     page_file!("node.js", JAVASCRIPT),
     page_file!("overview.js", JAVASCRIPT),
