@@ -163,12 +163,13 @@ impl Folder {
             bytes: ballast + if starts_small && serial == 0 { 300 } else { 1000 },
             events_per_step: dice.below(9) as u32 + if has_providers { 32 } else { 4 },
             blocks_per_step: 20 + dice.below(60),
-            whole_transactions: host.shape.has_whole_transactions(),
-            timestamps: false,
             filters: vec![filter(Written::SIGNATURE_HASH), filter(Erased::SIGNATURE_HASH)],
         };
         let chain = host.reader.as_ref().map_or(&host.chain, |reader| &reader.for_steps);
-        let state = SharedState::new(Arc::clone(&host.store), settings, Arc::clone(chain), is_shadow);
+        let mut options = eigenshift_state::Options::default();
+        options.whole_transactions = host.shape.has_whole_transactions();
+        let state =
+            SharedState::new(Arc::clone(&host.store), settings, Arc::clone(chain), is_shadow).with_options(options);
         Self { host: Arc::clone(host), digest, serial, state }
     }
 
@@ -247,7 +248,7 @@ impl Callbacks for Folder {
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         let host = self.host.as_ref();
         let folded: Mutex<Vec<EventLog>> = Mutex::default();
-        let response = self.state.step(task, async |events, map| {
+        let response = self.state.step_in_calls(task, async |events, map| {
             self.fold(events, map).inspect(|_| folded.lock().extend_from_slice(events))
         });
         let response = response.await;

@@ -10,7 +10,7 @@ use crate::step::{MAX_PAGE_BYTES, Page, bytes_of};
 
 /// The calls that fold a complete [`Page`] into one draft. Make each [call](Calls::next_call), and [record](Calls::record) its result.
 ///
-/// A page of [whole transactions](crate::Settings::whole_transactions) may exceed what one call can take, and misses cannot shrink it
+/// A page of [whole transactions](crate::Options::whole_transactions) may exceed what one call can take, and misses cannot shrink it
 /// below one transaction. So a call that reaches a limit of the sandbox is repeated for each half of its events. Any other page gets
 /// one call, or none if it is empty.
 pub struct Calls<'a> {

@@ -53,7 +53,7 @@ impl Draft {
         }
     }
 
-    /// Those of the current call's events. `None` without [`Settings::timestamps`](crate::Settings::timestamps).
+    /// Those of the current call's events. `None` without [`Options::timestamps`](crate::Options::timestamps).
     #[must_use]
     pub fn timestamps(&self) -> Option<&Timestamps> {
         self.timestamps.as_deref()

@@ -13,7 +13,7 @@
 //! - A map has exactly one file and one root, whatever changes led to it.
 //! - The root is that of OpenZeppelin's `StandardMerkleTree.of(entries, ["bytes", "bytes"])`, or zero for the empty map.
 //! - Consecutive pages hold each event once, and in order. They do not depend on the ranges in which events are read.
-//! - With [`Settings::whole_transactions`], no page ends between two selected events of a transaction.
+//! - With [`Options::whole_transactions`], no page ends between two selected events of a transaction.
 //! - Whether a change is refused does not depend on where pages end.
 //!
 //! # Not here
@@ -28,7 +28,7 @@ mod tree;
 pub use calls::Calls;
 pub use draft::{Draft, SetError};
 pub use map::{FIRST_ENTRY, FileError, Map, read_entries};
-pub use step::{Checkpoint, MAX_PAGE_BYTES, Page, Settings, Step, Timestamps, sharedStateCall};
+pub use step::{Checkpoint, MAX_PAGE_BYTES, Options, Page, Settings, Step, Timestamps, sharedStateCall};
 pub use tree::is_proof;
 
 /// Maximum size of a map's file.

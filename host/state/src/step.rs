@@ -57,11 +57,19 @@ pub struct Settings {
     pub bytes: u64,
     pub events_per_step: u32,
     pub blocks_per_step: u64,
+    pub filters: Vec<EventFilter>,
+}
+
+/// What a manifest opts into, besides its [`Settings`]. It too must be equal on all operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
     /// Whether a full page also takes the remaining events of its last transaction.
     pub whole_transactions: bool,
     /// Whether `step` may read the timestamps of its events' blocks.
     pub timestamps: bool,
-    pub filters: Vec<EventFilter>,
+    /// The first topics that select an event, whichever contract emits it.
+    pub open_topics: Vec<B256>,
 }
 
 /// The events of one step, while they are being read.
@@ -93,10 +101,17 @@ impl Page {
             max_events: halved(settings.events_per_step.into()) as usize,
             next: (step.start.nextBlock, step.start.nextLog),
             end_block: step.start.nextBlock.saturating_add(halved(settings.blocks_per_step)).min(asked_block),
-            whole_transactions: settings.whole_transactions,
+            whole_transactions: false,
             events_per_call: settings.events_per_step as usize,
-            timestamps: settings.timestamps.then(Timestamps::new),
+            timestamps: None,
         }
+    }
+
+    /// Call it before any event is added.
+    #[must_use]
+    pub fn with_options(self, options: &Options) -> Self {
+        let timestamps = options.timestamps.then(Timestamps::new);
+        Self { whole_transactions: options.whole_transactions, timestamps, ..self }
     }
 
     /// The blocks whose events the page may still need. `None` once it is complete.

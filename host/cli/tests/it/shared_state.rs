@@ -1,8 +1,8 @@
 //! Shared state with four node processes, judged by a script that replays the token's logs; and the template in each language.
 
 pub mod points;
-mod setup;
 mod replay;
+mod setup;
 mod templates;
 mod timing;
 

@@ -91,7 +91,7 @@ impl CapturedReads {
                 }
                 CapturedRead::OpenLogs(logs) => {
                     for log in logs {
-                        events.insert((None, log.block.number, log.index), log_table(None, log));
+                        events.insert((None, log.block.number, log.index), log_table(None, log, is_step));
                     }
                 }
                 CapturedRead::Http(exchange) => entries.push(("http", exchange.table())),

@@ -98,7 +98,7 @@ impl WasmCallbacks {
         let shared_map = self.plugin.manifest().state.as_ref().map(|table| {
             let settings = table.settings(self.service.service_manager);
             SharedState::new(Arc::clone(store), settings, Arc::clone(&self.chain), is_shadow)
-                .with_open_topics(table.open_topics())
+                .with_options(table.options())
                 .with_types(table.key_type.clone(), table.value_type.clone())
         });
         Self { shared_map, ..self }
@@ -188,7 +188,7 @@ impl Callbacks for WasmCallbacks {
             return self.plugin.on_task_request(task, Arc::clone(&self.reader)).await;
         };
         let permit = self.plugin.admit_step().await?;
-        Ok(vec![map.step(task, async |events, draft| permit.step(&self.service, events, draft).await).await?])
+        Ok(vec![map.step_in_calls(task, async |events, draft| permit.step(&self.service, events, draft).await).await?])
     }
 
     async fn on_submit_task_to_leader(

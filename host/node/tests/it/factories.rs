@@ -215,7 +215,7 @@ async fn steps_follow_a_factorys_pairs_and_ignore_a_foreign_one() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::new(env.clone(), Pool::inline(), directory.path().to_owned(), Box::new(|_| Box::new(())));
         let settings = table.settings(service().service_manager);
-        let state = SharedState::new(store, settings, reader, false).with_open_topics(table.open_topics());
+        let state = SharedState::new(store, settings, reader, false).with_options(table.options());
         let emitters: Mutex<BTreeSet<Address>> = Mutex::default();
         let mut checkpoint = Checkpoint::default();
         for (asked, root) in &rounds {

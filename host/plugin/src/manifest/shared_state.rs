@@ -1,6 +1,6 @@
 //! `[state]`: the map that operators share, and the events that they fold into it.
 
-use eigenshift_state::{MAX_BYTES, Settings};
+use eigenshift_state::{MAX_BYTES, Options, Settings};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 use serde::Deserialize;
@@ -107,6 +107,15 @@ impl StateTable {
     }
 
     #[must_use]
+    pub fn options(&self) -> Options {
+        let mut options = Options::default();
+        options.whole_transactions = self.whole_transactions;
+        options.timestamps = self.timestamps;
+        options.open_topics = self.open_topics();
+        options
+    }
+
+    #[must_use]
     pub fn settings(&self, service_manager: Address) -> Settings {
         let filter = |events: &StateEvents| {
             let address = match events.address {
@@ -120,8 +129,6 @@ impl StateTable {
             bytes: self.bytes,
             events_per_step: self.events_per_step,
             blocks_per_step: self.blocks_per_step,
-            whole_transactions: self.whole_transactions,
-            timestamps: self.timestamps,
             filters: self.events.iter().filter_map(filter).collect(),
         }
     }

@@ -172,8 +172,8 @@ async fn one_event_may_change_more_entries_than_other_callbacks_have_host_calls(
 
 /// Folds one page as a node does. A block's timestamp is 12 times its number.
 async fn fold(plugin: &Plugin, events: Vec<EventLog>) -> Result<Draft, CallError> {
-    let settings = plugin.manifest().state.as_ref().unwrap().settings(Address::ZERO);
-    let mut page = Page::new(&Step::default(), 100, &settings);
+    let table = plugin.manifest().state.as_ref().unwrap();
+    let mut page = Page::new(&Step::default(), 100, &table.settings(Address::ZERO)).with_options(&table.options());
     page.add(events, 99);
     for block in page.missing_timestamps() {
         page.add_timestamp(block, 12 * block.number);

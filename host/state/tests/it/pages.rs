@@ -9,14 +9,7 @@ pub(crate) fn event(number: u64, index: u32, bytes: usize) -> EventLog {
 }
 
 pub(crate) const fn settings(events_per_step: u32, blocks_per_step: u64) -> Settings {
-    Settings {
-        bytes: 0,
-        events_per_step,
-        blocks_per_step,
-        whole_transactions: false,
-        timestamps: false,
-        filters: Vec::new(),
-    }
+    Settings { bytes: 0, events_per_step, blocks_per_step, filters: Vec::new() }
 }
 
 /// Completes a page with reads of `span` blocks. Returns its events and the next checkpoint.

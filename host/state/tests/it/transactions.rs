@@ -2,20 +2,32 @@
 
 use std::sync::Arc;
 
-use eigenshift_state::{Calls, Checkpoint, Draft, MAX_BYTES, Page, Settings, Step};
+use eigenshift_state::{Calls, Checkpoint, Draft, MAX_BYTES, Options, Page, Settings, Step};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{B256, EventLog};
 use proptest::prelude::*;
 
 use crate::pages::{event, read, settings};
 
-fn whole(events_per_step: u32) -> Settings {
-    Settings { whole_transactions: true, ..settings(events_per_step, 10) }
+type Rules = (Settings, Options);
+
+fn rules(events_per_step: u32, whole_transactions: bool) -> Rules {
+    let mut options = Options::default();
+    options.whole_transactions = whole_transactions;
+    (settings(events_per_step, 10), options)
+}
+
+fn whole(events_per_step: u32) -> Rules {
+    rules(events_per_step, true)
+}
+
+fn page(step: &Step, asked_block: u64, (settings, options): &Rules) -> Page {
+    Page::new(step, asked_block, settings).with_options(options)
 }
 
 /// One transaction of `count` events in block 0.
-fn flood(settings: &Settings, misses: u8, count: u32, bytes: usize) -> Page {
-    let mut page = Page::new(&Step { misses, ..Step::default() }, 9, settings);
+fn flood(rules: &Rules, misses: u8, count: u32, bytes: usize) -> Page {
+    let mut page = page(&Step { misses, ..Step::default() }, 9, rules);
     page.add((0..count).map(|index| event(0, index, bytes)), 8);
     page
 }
@@ -44,12 +56,12 @@ fn padding_cannot_end_a_step_between_a_loan_and_its_repayment() {
     // Three transfers of padding, the loan and its repayment, and one more transfer.
     let transactions = [1, 1, 1, 2, 2, 3].map(B256::repeat_byte);
     let chain: Vec<_> = (0..6).zip(transactions).map(|(index, tx)| EventLog { tx, ..event(0, index, 0) }).collect();
-    let end = |settings: &Settings, log| {
+    let end = |rules: &Rules, log| {
         let step = Step { start: Checkpoint { nextLog: log, ..Checkpoint::default() }, ..Step::default() };
-        let (_, next) = read(Page::new(&step, 9, settings), &chain, 1);
+        let (_, next) = read(page(&step, 9, rules), &chain, 1);
         (next.nextBlock, next.nextLog)
     };
-    assert_eq!(end(&settings(4, 10), 0), (0, 4), "the roots of release 0.5 stay as they are");
+    assert_eq!(end(&rules(4, false), 0), (0, 4), "the roots of release 0.5 stay as they are");
     assert_eq!(end(&whole(4), 0), (0, 5));
     assert_eq!(end(&whole(1), 4), (0, 5), "a release may opt in inside a transaction");
     assert_eq!(end(&whole(1), 5), (1, 0));
@@ -83,7 +95,7 @@ fn a_call_that_reaches_a_limit_is_discarded_and_halved_but_only_for_whole_transa
     for error in [CallError::OutOfFuel, CallError::Deadline, CallError::Memory, CallError::HostCalls { max: 1 }] {
         assert_eq!(fold(&page, 3, &error).unwrap().0, (0..25).collect::<Vec<u8>>());
         assert!(fold(&page, 0, &error).is_err(), "one event cannot be divided");
-        assert!(fold(&flood(&settings(10, 10), 0, 25, 0), 3, &error).is_err());
+        assert!(fold(&flood(&rules(10, false), 0, 25, 0), 3, &error).is_err());
     }
     assert!(fold(&page, 3, &CallError::Guest("no".to_owned())).is_err());
 }
@@ -92,7 +104,9 @@ fn a_call_that_reaches_a_limit_is_discarded_and_halved_but_only_for_whole_transa
 fn timestamps_are_read_for_blocks_with_events_and_a_call_gets_only_its_own() {
     let chain = [event(2, 0, 0), event(7, 0, 0), event(7, 1, 0), event(8, 0, 0)];
     let complete = |timestamps| {
-        let mut page = Page::new(&Step::default(), 9, &Settings { timestamps, ..whole(2) });
+        let mut rules = whole(2);
+        rules.1.timestamps = timestamps;
+        let mut page = page(&Step::default(), 9, &rules);
         page.add(chain.clone(), 8);
         page
     };
@@ -125,8 +139,7 @@ proptest! {
         let mut start = Checkpoint::default();
         let mut folded: Vec<EventLog> = Vec::new();
         for (whole_transactions, events, misses, span) in steps.into_iter().cycle().take(120) {
-            let settings = Settings { whole_transactions, ..settings(events, 10) };
-            let page = Page::new(&Step { start, misses, ..Step::default() }, 20, &settings);
+            let page = page(&Step { start, misses, ..Step::default() }, 20, &rules(events, whole_transactions));
             let (events, next) = read(page.clone(), &chain, span);
             prop_assert_eq!(read(page, &chain, 1), (events.clone(), next));
             folded.extend(events);

@@ -36,13 +36,14 @@ impl Runner<'_> {
         let start = Draft::new(self.start_map(step.start.root)?, table.bytes);
         self.recorded.reads.captured.add(CapturedRead::Step);
         let settings = table.settings(contract);
-        let mut page = Page::new(&step, task.reference_block.number, &settings);
+        let options = table.options();
+        let mut page = Page::new(&step, task.reference_block.number, &settings).with_options(&options);
         // Recorded logs are read at once. An endpoint may refuse that many blocks or events, and has no common way to say so.
         let mut span = u64::MAX;
         while let Some(blocks) = page.unread() {
             let from = *blocks.start();
             let to = from.saturating_add(span).min(*blocks.end());
-            match read_events(chain, &settings, &table.open_topics(), from..=to, task.reference_block).await {
+            match read_events(chain, &settings, &options.open_topics, from..=to, task.reference_block).await {
                 Ok(events) => page.add(events, to),
                 Err(_) if to > from => span = (to - from) / 2,
                 Err(error) => return Err(CallError::Unavailable(error.to_string()).into()),

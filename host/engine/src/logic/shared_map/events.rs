@@ -2,8 +2,8 @@
 
 use eigenshift_chain::{Chain, Error};
 use eigenshift_ledger::queue::Position;
-use eigenshift_state::{Page, Settings, Step};
-use eigenshift_types::{B256, BlockRef};
+use eigenshift_state::{Options, Page, Settings, Step};
+use eigenshift_types::BlockRef;
 use futures::{StreamExt, stream};
 
 use crate::chain::event_log::Pager;
@@ -14,13 +14,15 @@ const CONCURRENT_HEADERS: usize = 8;
 /// The events of the latest step that has no result. A retry continues with them, so a slow endpoint only delays the step.
 #[derive(Default)]
 pub(super) struct Reading {
+    options: Options,
     pager: Pager,
     page: Option<((Step, BlockRef), Page)>,
 }
 
 impl Reading {
-    pub fn set_open_topics(&mut self, topics: Vec<B256>) {
-        self.pager.open_topics = topics;
+    pub fn set_options(&mut self, options: Options) {
+        self.pager.open_topics.clone_from(&options.open_topics);
+        self.options = options;
     }
 
     pub fn finish(&mut self) {
@@ -35,9 +37,11 @@ impl Reading {
         step: Step,
         asked_in: BlockRef,
     ) -> Result<&'a Page, Error> {
-        let Self { pager, page } = self;
+        let Self { options, pager, page } = self;
         page.take_if(|(known, _)| *known != (step, asked_in));
-        let (_, page) = page.get_or_insert_with(|| ((step, asked_in), Page::new(&step, asked_in.number, settings)));
+        let (_, page) = page.get_or_insert_with(|| {
+            ((step, asked_in), Page::new(&step, asked_in.number, settings).with_options(options))
+        });
         let feed = Feed { filters: settings.filters.clone(), ..Feed::default() };
         // Logs are read by block number. They belong to the signed parent hash only while it is canonical.
         let parent = BlockRef { number: asked_in.number.saturating_sub(1), hash: step.parentHash };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use eigenshift_chain::Chain;
 use eigenshift_env::threads::PoolClosed;
-use eigenshift_state::{Calls, Draft, Settings, Step};
+use eigenshift_state::{Calls, Draft, Options, Page, Settings, Step};
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{B256, Bytes, EventLog};
 use tokio::sync::Mutex;
@@ -69,10 +69,10 @@ impl SharedState {
         Self { key_type, value_type, ..self }
     }
 
-    /// Also selects the events with these first topics, whichever contract emits them. They must be equal on all operators.
+    /// Of these, timestamps and the division of a large transaction need [`SharedState::step_in_calls`].
     #[must_use]
-    pub fn with_open_topics(mut self, topics: Vec<B256>) -> Self {
-        self.reading.get_mut().set_open_topics(topics);
+    pub fn with_options(mut self, options: Options) -> Self {
+        self.reading.get_mut().set_options(options);
         self
     }
 
@@ -80,24 +80,50 @@ impl SharedState {
     pub async fn step(
         &self,
         task: &Task,
+        fold: impl AsyncFnOnce(&[EventLog], Draft) -> Result<Draft, CallError>,
+    ) -> Result<Bytes, CallError> {
+        let mut reading = self.reading.lock().await;
+        let (start, page, mut draft) = self.read(&mut reading, task).await?;
+        if !page.events().is_empty() {
+            draft = fold(page.events(), draft).await?;
+        }
+        let response = page.response(self.commit(task, start, draft).await?);
+        reading.finish();
+        Ok(response)
+    }
+
+    /// Like [`SharedState::step`], but `fold` may be called several times, each time with some of the events: see [`Calls`].
+    pub async fn step_in_calls(
+        &self,
+        task: &Task,
         fold: impl AsyncFnOnce(&[EventLog], Draft) -> Result<Draft, CallError> + Copy,
     ) -> Result<Bytes, CallError> {
-        let step = Step::of_request(&task.request, task.service.service_manager).ok_or_else(|| {
-            CallError::InvalidTask("expected a Step of the service manager, which must inherit SharedState".to_owned())
-        })?;
         let mut reading = self.reading.lock().await;
-        let start = self.store.load(step.start.root).await?.ok_or(MapError::Missing(step.start.root))?;
-        let page =
-            reading.read(&*self.chain, &self.settings, step, task.reference_block).await.map_err(MapError::Chain)?;
-        let mut calls = Calls::new(page, Draft::new(start, self.settings.bytes));
+        let (start, page, draft) = self.read(&mut reading, task).await?;
+        let mut calls = Calls::new(page, draft);
         while let Some((events, draft)) = calls.next_call() {
             let result = fold(events, draft).await;
             calls.record(result)?;
         }
-        let draft = calls.into_draft();
-        let block = (!self.is_shadow).then_some(task.reference_block.number);
-        let response = page.response(self.store.commit(draft, step.start.root, block, self.settings.bytes).await?);
+        let response = page.response(self.commit(task, start, calls.into_draft()).await?);
         reading.finish();
         Ok(response)
+    }
+
+    /// Returns the root that a step starts from, its events, and a draft of that root's map.
+    async fn read<'a>(&'a self, reading: &'a mut Reading, task: &Task) -> Result<(B256, &'a Page, Draft), CallError> {
+        let step = Step::of_request(&task.request, task.service.service_manager).ok_or_else(|| {
+            CallError::InvalidTask("expected a Step of the service manager, which must inherit SharedState".to_owned())
+        })?;
+        let root = step.start.root;
+        let map = self.store.load(root).await?.ok_or(MapError::Missing(root))?;
+        let page =
+            reading.read(&*self.chain, &self.settings, step, task.reference_block).await.map_err(MapError::Chain)?;
+        Ok((root, page, Draft::new(map, self.settings.bytes)))
+    }
+
+    async fn commit(&self, task: &Task, start: B256, draft: Draft) -> Result<B256, MapError> {
+        let block = (!self.is_shadow).then_some(task.reference_block.number);
+        self.store.commit(draft, start, block, self.settings.bytes).await
     }
 }
