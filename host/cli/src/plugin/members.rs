@@ -32,7 +32,6 @@ pub(crate) struct View {
     #[serde(default)]
     pub source_chains: Vec<ChainView>,
     /// Present if the AVS has shared state.
-    pub state: Option<serde::de::IgnoredAny>,
     pub state: Option<StateView>,
 }
 
