@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, EthereumChain, EthereumOptions, Header, RpcUrl, Wallet};
+use eigenshift_chain::{
+    Chain, EmbeddedChain, EmbeddedOptions, EthereumChain, EthereumOptions, Header, RpcUrl, TransactionRequest, Wallet,
+};
 use eigenshift_engine::logic::state::{Draft, SharedState, Store};
 use eigenshift_env::{Env, Pool};
 use eigenshift_plugin::Manifest;
+use eigenshift_plugin::manifest::StateTable;
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use eigenshift_testing::chain::safe::read;
 use eigenshift_testing::sandbox::fixtures::service;
@@ -110,6 +113,17 @@ impl Market<'_> {
         self.send(pair.address, call.abi_encode()).await;
     }
 
+    /// Deploys a contract whose constructor emits 1,300 events with the topic of `Sync`, each with 1 KiB of data.
+    async fn flood(&self) -> Address {
+        // PUSH2 1300, JUMPDEST, PUSH32 topic; LOG1 of the first 1,024 bytes; decrement, and jump back unless zero.
+        let code = format!("6105145b7f{}6104005fa1600190038060035700", hex::encode(keccak256("Sync(uint112,uint112)")));
+        let data = Bytes::from(hex::decode(code).unwrap());
+        let request = TransactionRequest { data, gas: Some(15_000_000), ..TransactionRequest::default() };
+        let receipt = self.owner.run(&request).await.unwrap();
+        assert_eq!(receipt.logs.len(), 1_300);
+        receipt.contract.unwrap()
+    }
+
     /// The root that the map must have now, from the pairs' own state and the receipts. It uses neither the log reader nor [`fold`].
     async fn replay(&self, pairs: &[Pair]) -> B256 {
         let mut leaves = Vec::new();
@@ -178,14 +192,52 @@ signatures = ["Sync(uint112,uint112)"]
     Manifest::parse(&text).unwrap()
 }
 
+async fn start_chain(env: &Env, wallet: &Wallet) -> EmbeddedChain {
+    let funded = vec![wallet.address()];
+    let options = EmbeddedOptions { block_interval: Duration::from_secs(3600), funded, ..EmbeddedOptions::default() };
+    let chain = EmbeddedChain::start(options, env).unwrap();
+    chain.set_automine(true).await.unwrap();
+    chain
+}
+
+/// With each reader, the steps give the root of each round, and get events of exactly the `expected` contracts.
+async fn assert_steps(
+    chain: &EmbeddedChain,
+    env: &Env,
+    table: &StateTable,
+    rounds: &[(Header, B256)],
+    expected: &BTreeSet<Address>,
+) {
+    let endpoint = connect(chain.clone(), env).await;
+    let readers: [(&str, Arc<dyn Chain>); 2] =
+        [("embedded", Arc::new(chain.clone())), ("endpoint", Arc::new(endpoint))];
+    for (name, reader) in readers {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::new(env.clone(), Pool::inline(), directory.path().to_owned(), Box::new(|_| Box::new(())));
+        let settings = table.settings(service().service_manager);
+        let state = SharedState::new(store, settings, reader, false).with_options(table.options());
+        let emitters: Mutex<BTreeSet<Address>> = Mutex::default();
+        let mut checkpoint = Checkpoint::default();
+        for (asked, root) in rounds {
+            while checkpoint.nextBlock < asked.block.number {
+                let task = task(checkpoint, *asked);
+                let response = state.step(&task, async |events, map| {
+                    emitters.lock().extend(events.iter().map(|event| event.address));
+                    Ok(fold(events, map))
+                });
+                checkpoint = Checkpoint::abi_decode(&response.await.unwrap()).unwrap();
+            }
+            assert_eq!(checkpoint.root, *root, "{name}, block {}", asked.block.number);
+        }
+        assert_eq!(emitters.into_inner(), *expected, "{name}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_follow_a_factorys_pairs_and_ignore_a_foreign_one() {
     let env = Env::real();
     let wallet = Wallet::from_bytes(&[1; 32]).unwrap();
-    let funded = vec![wallet.address()];
-    let options = EmbeddedOptions { block_interval: Duration::from_secs(3600), funded, ..EmbeddedOptions::default() };
-    let chain = EmbeddedChain::start(options, &env).unwrap();
-    chain.set_automine(true).await.unwrap();
+    let chain = start_chain(&env, &wallet).await;
     let owner = Setup { chain: &chain, env: &env, wallet: &wallet, timeout: TIMEOUT };
     let mut market = Market { owner, logs: Vec::new() };
     let factory = market.deploy("UniswapV2Factory", &Address::ZERO.abi_encode()).await;
@@ -208,28 +260,30 @@ async fn steps_follow_a_factorys_pairs_and_ignore_a_foreign_one() {
     rounds.push((chain.mine_now().await.unwrap(), market.replay(&[first, later]).await));
 
     let table = manifest(factory, first.address).state.unwrap();
-    let endpoint = connect(chain.clone(), &env).await;
-    let readers: [(&str, Arc<dyn Chain>); 2] =
-        [("embedded", Arc::new(chain.clone())), ("endpoint", Arc::new(endpoint))];
-    for (name, reader) in readers {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::new(env.clone(), Pool::inline(), directory.path().to_owned(), Box::new(|_| Box::new(())));
-        let settings = table.settings(service().service_manager);
-        let state = SharedState::new(store, settings, reader, false).with_options(table.options());
-        let emitters: Mutex<BTreeSet<Address>> = Mutex::default();
-        let mut checkpoint = Checkpoint::default();
-        for (asked, root) in &rounds {
-            while checkpoint.nextBlock < asked.block.number {
-                let task = task(checkpoint, *asked);
-                let response = state.step(&task, async |events, map| {
-                    emitters.lock().extend(events.iter().map(|event| event.address));
-                    Ok(fold(events, map))
-                });
-                checkpoint = Checkpoint::abi_decode(&response.await.unwrap()).unwrap();
-            }
-            assert_eq!(checkpoint.root, *root, "{name}, block {}", asked.block.number);
-        }
-        let expected = BTreeSet::from([factory, first.address, foreign.address, later.address]);
-        assert_eq!(emitters.into_inner(), expected, "{name}");
+    let emitters = BTreeSet::from([factory, first.address, foreign.address, later.address]);
+    assert_steps(&chain, &env, &table, &rounds, &emitters).await;
+}
+
+/// The flood exceeds a step, a query for logs (4 MiB), and an endpoint's reply (8 MiB).
+#[tokio::test(flavor = "multi_thread")]
+async fn foreign_contracts_that_flood_a_selected_topic_leave_the_root_right() {
+    let env = Env::real();
+    let wallet = Wallet::from_bytes(&[1; 32]).unwrap();
+    let chain = start_chain(&env, &wallet).await;
+    let owner = Setup { chain: &chain, env: &env, wallet: &wallet, timeout: TIMEOUT };
+    let mut market = Market { owner, logs: Vec::new() };
+    let factory = market.deploy("UniswapV2Factory", &Address::ZERO.abi_encode()).await;
+    let one = market.deploy("ERC20", &U256::from(u64::MAX).abi_encode()).await;
+    let other = market.deploy("ERC20", &U256::from(u64::MAX).abi_encode()).await;
+    let pair = market.create(factory, one, other).await;
+    let mut emitters = BTreeSet::from([factory, pair.address]);
+    for amount in [1_000, 2_000, 3_000] {
+        emitters.insert(market.flood().await);
+        market.trade(pair, amount).await;
     }
+    let rounds = [(chain.mine_now().await.unwrap(), market.replay(&[pair]).await)];
+
+    let mut table = manifest(factory, pair.address).state.unwrap();
+    table.whole_transactions = true;
+    assert_steps(&chain, &env, &table, &rounds, &emitters).await;
 }
