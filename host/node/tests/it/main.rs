@@ -45,6 +45,7 @@ mod incidents;
 mod join_authorizations;
 mod joins;
 mod listener_attacks;
+mod listings;
 mod load;
 mod native;
 mod neighbours;
