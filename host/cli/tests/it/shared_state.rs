@@ -8,7 +8,7 @@ mod timing;
 
 use std::path::Path;
 
-use eigenshift_engine::status::{Cause, StateProof};
+use eigenshift_engine::status::{Cause, StatePage, StateProof};
 use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
 use serde_json::json;
@@ -39,6 +39,25 @@ async fn crash_and_damage(points: &mut Points) {
     }
 }
 
+fn list(points: &Points, query: &str) -> StatePage {
+    let reply = points.workspace().page(3, &format!("/v1/avs/{AVS}/state?{query}")).unwrap();
+    serde_json::from_str(reply.rsplit_once("\r\n\r\n").unwrap().1).expect(&reply)
+}
+
+/// Changes the map between two pages. No block becomes final meanwhile, so the node keeps the listed version.
+async fn list_during_a_change(points: &mut Points) {
+    let before = list(points, "limit=200");
+    let first = list(points, "limit=100");
+    points.scatter_and_pause(&[200]).await;
+    let root = points.mine_until_covered().await.root;
+    points.until_held(3, root, 1).await;
+    let second = list(points, &format!("limit=100&root={}&cursor={}", first.root, first.cursor.unwrap()));
+    assert_ne!(list(points, "limit=200").entries[100..], second.entries[..]);
+    assert_eq!((second.root, [first.entries, second.entries].concat()), (before.root, before.entries));
+    points.workspace().set_mining(true);
+    points.settle().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test features`"]
 async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_crash_with_damaged_files() {
@@ -51,6 +70,7 @@ async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_
         points.checkpoints().await.iter().any(|checkpoint| checkpoint.nextLog > 0),
         "no step ended inside the block"
     );
+    list_during_a_change(&mut points).await;
     let exported = replay::export(&points).await;
     crash_and_damage(&mut points).await;
     replay::later_steps_give_the_chains_roots(&points, exported).await;
