@@ -100,4 +100,4 @@ pub use tasks::submit::batch::blocker as batch_blocker;
 pub use telemetry::answers;
 pub use telemetry::counters;
 pub use telemetry::times;
-pub use util::payloads::decode_state;
+pub use util::payloads::{decode_state, is_state_type};

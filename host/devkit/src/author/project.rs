@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use eigenshift_config::toml::line_of;
+use eigenshift_engine::is_state_type;
 use eigenshift_env::files::file_error;
-use eigenshift_plugin::{Manifest, files};
+use eigenshift_plugin::{Manifest, ManifestError, files};
 use eigenshift_types::Bundle;
 
 use super::error::AuthorError;
@@ -55,7 +57,7 @@ impl Project {
     /// Reads the manifest, and returns its text too. Blocks the thread.
     pub fn manifest(&self) -> Result<(Manifest, String), AuthorError> {
         let text = files::manifest(&self.manifest)?;
-        let manifest = Manifest::parse_new(&text);
+        let manifest = Manifest::parse_new(&text).and_then(|manifest| check_state_types(manifest, &text));
         let manifest = manifest.map_err(|error| AuthorError::Manifest { path: self.manifest.clone(), error })?;
         Ok((manifest, text))
     }
@@ -70,6 +72,22 @@ impl Project {
         }
         Ok(ProjectBundle { bundle: Bundle::new(files::component(&self.component)?, text), manifest })
     }
+}
+
+/// A node accepts any text as a type, and then shows the map's entries in hexadecimal. The author should learn of the mistake.
+fn check_state_types(manifest: Manifest, text: &str) -> Result<Manifest, ManifestError> {
+    let Some(state) = &manifest.state else { return Ok(manifest) };
+    for (key, declared) in [("state.key-type", &state.key_type), ("state.value-type", &state.value_type)] {
+        if declared.as_deref().is_some_and(|declared| !is_state_type(declared)) {
+            let fix = "write an ABI type, such as \"address\", or a struct's fields, such as \"(uint256 balance, uint64 lastBlock)\"";
+            return Err(ManifestError::Value {
+                line: line_of(text, key).unwrap_or(1),
+                key: key.to_owned(),
+                fix: fix.to_owned(),
+            });
+        }
+    }
+    Ok(manifest)
 }
 
 /// Recognises a project's language by its files.
@@ -92,6 +110,22 @@ pub fn language(folder: &Path) -> Result<Language, AuthorError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_misspelled_type_of_the_shared_map_is_refused_with_its_fix() {
+        let folder = tempfile::tempdir().unwrap();
+        let project = Project::at(folder.path());
+        let valid = std::fs::read_to_string(eigenshift_testing::root().join("plugins/points/avs.toml")).unwrap();
+        std::fs::write(&project.manifest, &valid).unwrap();
+        project.manifest().unwrap();
+        for (key, right, wrong) in [("key-type", "\"address\"", "\"adress\""), ("value-type", "(uint256 ", "(unit256 ")]
+        {
+            std::fs::write(&project.manifest, valid.replace(right, wrong)).unwrap();
+            let error = project.manifest().unwrap_err();
+            assert_eq!(error.code(), "manifest-value");
+            assert!(error.to_string().contains(&format!("(state.{key}): write an ABI type")), "{error}");
+        }
+    }
 
     #[test]
     fn only_a_project_with_the_go_sdk_is_go_despite_a_package_json() {

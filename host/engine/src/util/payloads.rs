@@ -253,12 +253,22 @@ fn decode(of: Option<&Type>, skipped: usize, payload: &[u8], size: usize, limit:
     }
 }
 
+fn state_type(declared: &str) -> Option<Type> {
+    let fields = (declared.len() <= MAX_SCHEMA_BYTES).then(|| format!("({declared})"))?;
+    Type::of_struct(&fields)
+}
+
+/// Whether [`decode_state`] understands the Solidity type `declared`.
+#[must_use]
+pub fn is_state_type(declared: &str) -> bool {
+    state_type(declared).is_some()
+}
+
 /// Shows a key or a value of a shared map, which is the `abi.encode` of the Solidity type `declared`, as one printable line. None if
 /// the type is invalid, or the bytes do not match it.
 #[must_use]
 pub fn decode_state(declared: &str, encoded: &[u8]) -> Option<String> {
-    let fields = (declared.len() <= MAX_SCHEMA_BYTES).then(|| format!("({declared})"))?;
-    let of = Type::of_struct(&fields)?;
+    let of = state_type(declared)?;
     if of.size.is_some_and(|size| size != encoded.len()) {
         return None;
     }

@@ -36,7 +36,7 @@ pub struct StateTable {
     #[cfg_attr(feature = "schema", schemars(length(min = 1, max = 16)))]
     pub events: Vec<StateEvents>,
     /// The Solidity type of the keys, such as `address`. `eigenshift state` and the node's page then decode them. They show a key
-    /// in hexadecimal if it does not match the type, or if the type is misspelled.
+    /// in hexadecimal if it does not match the type. `plugin build` and `plugin test` refuse a misspelled type.
     #[serde(with = "One::<Line<1024>>")]
     pub key_type: Option<String>,
     /// The Solidity type of the values, such as `uint256` or `(uint256 balance, uint64 lastBlock)`. It works like `key-type`.
