@@ -51,7 +51,8 @@ impl MemoryStore {
     }
 
     pub(crate) fn timestamp(&self, block: u64) -> Result<u64, ChainError> {
-        let unknown = || ChainError::InvalidArgument(format!("block {block} has no timestamp: call `testing::set_timestamp`"));
+        let unknown =
+            || ChainError::InvalidArgument(format!("block {block} has no timestamp: call `testing::set_timestamp`"));
         self.timestamps.get(&block).copied().ok_or_else(unknown)
     }
 
