@@ -48,3 +48,9 @@ func TestOtherAndMalformedEventsAreIgnored(t *testing.T) {
 	withoutData := avs.Log{Topics: awardedEvent(alice, 1).Topics}
 	expect(t, nil, withoutData, avs.Log{}, avs.Log{Topics: []avs.Hash{abi.Topic("Paused()")}})
 }
+
+func TestAnEventWithTheSameSignatureAndOtherIndexedFieldsIsSkipped(t *testing.T) {
+	event := awardedEvent(alice, 1)
+	event.Topics = append(event.Topics, avs.Hash(event.Data))
+	expect(t, nil, event)
+}

@@ -27,3 +27,12 @@ fn a_halving_rounds_down_and_removes_scores_of_zero() {
     assert_eq!(Plugin::step(&events, &mut scores), Ok(()));
     assert_eq!(scores.scan().collect::<Vec<_>>(), [Ok((ALICE, U256::from(12)))]);
 }
+
+#[test]
+fn an_event_with_the_same_signature_and_other_indexed_fields_is_skipped() {
+    let mut scores = testing::shared_map();
+    let mut event = award(ALICE, 1);
+    event.topics.push(U256::from(1).into());
+    assert_eq!(Plugin::step(&[event], &mut scores), Ok(()));
+    assert_eq!(scores.get(&ALICE), Ok(None));
+}
