@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_engine::logic::signer::Signer;
-use eigenshift_engine::logic::state::{Draft, Settings, SharedState, Store};
+use eigenshift_engine::logic::state::{Draft, Options, Settings, SharedState, Store};
 use eigenshift_engine::logic::versions::ShadowLogic;
 use eigenshift_engine::logic::{Numbering, TaskSource, TaskSubmission};
 use eigenshift_engine::{Callbacks, Timer};
@@ -166,7 +166,7 @@ impl Folder {
             filters: vec![filter(Written::SIGNATURE_HASH), filter(Erased::SIGNATURE_HASH)],
         };
         let chain = host.reader.as_ref().map_or(&host.chain, |reader| &reader.for_steps);
-        let mut options = eigenshift_state::Options::default();
+        let mut options = Options::default();
         options.whole_transactions = host.shape.has_whole_transactions();
         let state =
             SharedState::new(Arc::clone(&host.store), settings, Arc::clone(chain), is_shadow).with_options(options);

@@ -51,7 +51,7 @@ use signer::{DryRunSigner, Signer};
 
 /// What an AVS's logic needs for a shared map: its steps and its files.
 pub mod state {
-    pub use eigenshift_state::{Draft, Settings};
+    pub use eigenshift_state::{Draft, Options, Settings};
 
     pub use super::shared_map::{Meter, SharedState, Store};
 }
