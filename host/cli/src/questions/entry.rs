@@ -1,13 +1,13 @@
 //! `eigenshift state`: read an AVS's shared map. Members are untrusted, so entries are checked against the root.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use eigenshift_engine::decode_state;
 use eigenshift_engine::status::StateProof;
 use eigenshift_env::Env;
-use eigenshift_env::files::file_io_error;
+use eigenshift_env::files::{FileError, file_error, file_io_error};
 use eigenshift_service::replies::most_common;
 use eigenshift_state::{MAX_KEY_BYTES, is_proof};
 use eigenshift_types::{Address, B256, Bytes, U256};
@@ -135,7 +135,16 @@ async fn list(args: VersionArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// The export is renamed to `file`, which would replace a link or a device, such as `/dev/null`, instead of writing to it.
+fn check_replaceable(file: &Path) -> Result<(), FileError> {
+    if file.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(file_error(file, "this is a folder, a link or a device: specify a regular file"));
+    }
+    Ok(())
+}
+
 async fn export(ExportArgs { file, version }: ExportArgs) -> Result<(), CliError> {
+    check_replaceable(&file)?;
     let (_, map) = Holders::open(&version.source).await?.download(version.root).await?;
     let path = std::path::absolute(&file).map_err(|error| file_io_error(&file, &error))?;
     Env::real().disk.write_atomic(&path, map.file()).map_err(|error| file_io_error(&file, &error))?;
@@ -157,5 +166,18 @@ mod tests {
         for text in ["", "0x", "0xa", "-1", "alice", &format!("0x{}", "00".repeat(257))] {
             assert!(parse_key(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_export_replaces_only_a_regular_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("scores.map");
+        let link = folder.path().join("latest.map");
+        check_replaceable(&file).unwrap();
+        std::fs::write(&file, [1_u8]).unwrap();
+        check_replaceable(&file).unwrap();
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        assert!(check_replaceable(&link).is_err());
+        assert!(check_replaceable(folder.path()).is_err());
     }
 }
