@@ -150,7 +150,7 @@ impl Holders {
                 Err(error) => failures.push((url.clone(), error.into())),
             }
         }
-        let version = most_common(&versions)?;
+        let version = choose_version(&versions)?;
         let agreeing = versions.iter().filter(|other| other.root == version.root).count();
         if root.is_none() && agreeing < self.urls.len() {
             eprintln!("warning: only {agreeing} of {} members report this root", self.urls.len());
@@ -158,12 +158,20 @@ impl Holders {
         for url in urls {
             let pages = assemble(version.root, |query| async move { self.get::<StatePage>(url, &query).await });
             match self.env.timeout(DOWNLOAD_TIMEOUT, pages).await.unwrap_or(Err(Failure::TooSlow)) {
-                Ok(map) => return Some((version.clone(), map)),
+                Ok(map) => return Some((version, map)),
                 Err(failure) => failures.push((url.clone(), failure)),
             }
         }
         None
     }
+}
+
+/// Chooses the root first: during a rollout, members that agree on it may declare different types.
+fn choose_version(versions: &[Version]) -> Option<Version> {
+    let roots: Vec<B256> = versions.iter().map(|version| version.root).collect();
+    let root = *most_common(&roots)?;
+    let agreeing: Vec<Version> = versions.iter().filter(|version| version.root == root).cloned().collect();
+    most_common(&agreeing).cloned()
 }
 
 /// Builds a map from one member's pages. Each page must add a key, so the map's limits bound the work.
@@ -216,5 +224,16 @@ mod tests {
         for (second, cursor) in [(&[][..], None), (&[4][..], None), (&[][..], Some(9)), (&[3][..], Some(9))] {
             assert!(matches!(assembled(map.root(), [&[1, 2], second], cursor), Err(Failure::OtherEntries)));
         }
+    }
+
+    #[test]
+    fn different_types_do_not_split_the_majority_for_a_root() {
+        let version = |byte: u8, key_type: Option<&str>| Version {
+            root: B256::repeat_byte(byte),
+            key_type: key_type.map(str::to_owned),
+            value_type: None,
+        };
+        let versions = [version(1, None), version(1, Some("address")), version(2, None)];
+        assert_eq!(choose_version(&versions).unwrap().root, B256::repeat_byte(1));
     }
 }
