@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use eigenshift_config::FromText;
 use eigenshift_engine::decode_state;
 use eigenshift_engine::status::StateProof;
 use eigenshift_env::Env;
@@ -41,7 +42,7 @@ pub struct GetArgs {
 pub struct VersionArgs {
     /// The map's root. It may be an earlier one, while a member still has that version. [default: the current root, as most
     /// members report it]
-    #[arg(long, value_name = "HASH")]
+    #[arg(long, value_name = "HASH", value_parser = B256::from_text)]
     root: Option<B256>,
     #[command(flatten)]
     source: MapSourceArgs,

@@ -123,7 +123,7 @@ fn commands() -> (Commands, Commands) {
 
 /// Checks the words of an `eigenshift` command: its help has each subcommand and flag, and each file exists.
 fn check_binary(words: &[String]) {
-    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards"];
+    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards", "state"];
     let depth = 1 + words.iter().take_while(|word| groups.contains(&word.as_str())).count();
     let path: Vec<&str> =
         words.iter().take(depth).map(String::as_str).take_while(|word| !word.starts_with('-')).collect();

@@ -119,6 +119,10 @@ min-gas = 900_000
 bytes = 4096
 events-per-step = 7
 blocks-per-step = 9
+whole-transactions = true
+timestamps = true
+key-type = "address"
+value-type = "uint256"
 
 [[state.events]]
 address = "0x5555555555555555555555555555555555555555"

@@ -74,12 +74,12 @@ fn questions_run_on_top_of_an_intact_export_and_an_unselected_log_gets_a_warning
     std::fs::write(project.join("whole.map"), &file).unwrap();
     std::fs::write(project.join("cut.map"), &file[..file.len() - 1]).unwrap();
     let tasks = std::fs::read_to_string(project.join("tasks.toml")).unwrap();
-    let stray = format!("{tasks}\n[[question.log]]\naddress = \"{account}\"\nblock = 12\n");
+    let stray = format!("{tasks}\n[[question.log]]\naddress = \"{account}\"\nblock = 100\n");
     std::fs::write(project.join("tasks.toml"), stray).unwrap();
 
     let out = plugin(&project, &["test", "--map", "whole.map"]).success();
     assert!(out.contains(&format!("{account} = 42")), "{out}");
-    assert_eq!(out.matches(&format!("of {account} in block 12, and no filter selects it")).count(), 1, "{out}");
+    assert_eq!(out.matches(&format!("of {account} in block 100, and no filter selects it")).count(), 1, "{out}");
     failed(&plugin(&project, &["test", "--map", "cut.map"]), "map-invalid");
     failed(&plugin(&project, &["test", "--map", "whole.map", "--record"]), "usage");
 }
