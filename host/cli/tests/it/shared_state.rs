@@ -9,12 +9,11 @@ mod timing;
 use std::path::Path;
 
 use eigenshift_engine::status::{Cause, StatePage, StateProof};
-use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
 use serde_json::json;
 
 use self::points::{AVS, Points, holderCall};
-use crate::nodes::{BASE_BLOCK_INTERVAL, OPERATORS, Workspace};
+use crate::nodes::{BASE_BLOCK_INTERVAL, OPERATORS};
 
 /// Kills two nodes while a step is open, so that no threshold is left. One finds its files truncated, the other altered.
 async fn crash_and_damage(points: &mut Points) {
@@ -62,7 +61,7 @@ async fn list_during_a_change(points: &mut Points) {
 #[ignore = "long-running: `cargo xtask test features`"]
 async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_crash_with_damaged_files() {
     let _alone = alone();
-    let workspace = Workspace::with_chain(Anvil::MAINNET_FINALITY, BASE_BLOCK_INTERVAL).await;
+    let workspace = Points::workspace_with_blocks(BASE_BLOCK_INTERVAL).await;
     let mut points = Points::start_at(workspace, 300, 2_500).await;
     points.scatter(&[3_000; 2]).await;
     points.settle().await;

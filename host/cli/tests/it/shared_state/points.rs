@@ -82,7 +82,12 @@ impl Points {
     pub const WINDOW_SECONDS: u64 = 60;
 
     pub async fn workspace_for_start() -> Workspace {
-        let workspace = Workspace::with_chain(Anvil::MAINNET_FINALITY, BLOCK_INTERVAL).await;
+        Self::workspace_with_blocks(BLOCK_INTERVAL).await
+    }
+
+    /// The blocks hold thousands of transfers.
+    pub async fn workspace_with_blocks(interval: Duration) -> Workspace {
+        let workspace = Workspace::with_chain(Anvil::MAINNET_FINALITY, interval).await;
         workspace.chain_node.rpc("evm_setBlockGasLimit", json!([format!("{BLOCK_GAS:#x}")])).unwrap();
         workspace
     }
