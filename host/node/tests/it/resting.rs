@@ -106,6 +106,7 @@ async fn long_idle_nodes_on_a_fast_chain_send_few_requests_stay_healthy_and_all_
     let requests = endpoints.each_ref().map(|endpoint| endpoint.requests.load(Ordering::Relaxed));
     // A slow machine only adds time. A node that does not rest sends two requests a second: a poll and a check for reorgs.
     let seconds = start.elapsed().as_secs();
+    println!("requests a day of the leader and two followers: {:?}", requests.map(|sent| sent * 86_400 / seconds));
     let limits = [seconds * 3 / 2, seconds / 2, seconds / 2];
     assert!(requests.iter().zip(limits).all(|(sent, limit)| *sent <= limit), "{requests:?} in {seconds} s");
 
