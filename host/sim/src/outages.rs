@@ -24,6 +24,9 @@ use crate::storm::{cut_link, isolate, isolate_all, isolate_for, leader};
 
 /// The maximum number of events in an endpoint's reply, unless they are all in one block.
 const MAX_LOGS: usize = 24;
+/// With one open task that waits for finality, each answer takes five blocks. No correct cluster then answers many more questions
+/// within the short deadline of 120 blocks.
+const MAX_SERIAL_FLOOD: u32 = 16;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
@@ -177,6 +180,9 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     match outage {
         Outage::Flood(count) => {
+            let is_serial = cluster.settings.max_open_tasks == 1 && cluster.settings.confirmations.is_none();
+            let has_short_deadline = cluster.attack.is_some_and(|attack| attack.deadline.is_some());
+            let count = if is_serial && has_short_deadline { count.min(MAX_SERIAL_FLOOD) } else { count };
             checker.ask(IGNORED, 2 * count).await;
             for _ in 0..2 {
                 checker.ask(0, count / 2).await;
