@@ -161,7 +161,8 @@ impl Observer for Witness {
         let request = decode(&task.request)?;
         let block = task.reference_block;
         // The digest covers everything that the judge needs, so that it has one meaning.
-        let covered = keccak256((task.request.clone(), block.hash, self.bundle, U256::from(value)).abi_encode());
+        let covered = (task.request.clone(), block.number, block.hash, self.bundle, U256::from(value));
+        let covered = keccak256(covered.abi_encode());
         let payload = Response { question: request.index, task: task.index, value: covered }.abi_encode();
         let digest = self.domain.signed_digest(keccak256(&payload));
         JOURNAL.lock().note_result(self.account, digest, Meaning { request, block, bundle: self.bundle, value });
