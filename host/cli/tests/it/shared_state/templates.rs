@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use alloy_primitives::{Address, B256};
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
+use alloy_sol_types::SolValue;
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_state::Draft;
 use eigenshift_testing::docs::output::assert_shown;
@@ -27,6 +28,38 @@ fn assert_recorded_roots(project: &Path, run: Runner) {
     );
 }
 
+/// One transaction has five times the events of a step. Most are a foreign contract's, with the award's topic and another shape.
+fn assert_root_under_a_flood(project: &Path, run: Runner) {
+    const AWARDS: u64 = 1_250;
+    let manifest = std::fs::read_to_string(project.join("avs.toml")).unwrap();
+    std::fs::write(project.join("avs.toml"), manifest.replace("address = \"service-manager\"", "address = \"any\""))
+        .unwrap();
+    let topic = keccak256("Awarded(address,uint128)");
+    let account = Address::repeat_byte(0x11).into_word();
+    let log = |address: &str, topics: &[B256], data: &[u8]| {
+        let topics: Vec<_> = topics.iter().map(B256::to_string).collect();
+        let data = hex::encode(data);
+        format!("[[question.log]]\naddress = \"{address}\"\nblock = 100\ntopics = {topics:?}\ndata = \"0x{data}\"\n")
+    };
+    let foreign = Address::repeat_byte(0xf0).to_string();
+    let points = B256::with_last_byte(3);
+    let round = [
+        log("0x9173DA25dbe41aB405b0bF54701CFfA8A2867Ad3", &[topic, account], &points.0),
+        log(&foreign, &[topic, account, points], &points.0),
+        log(&foreign, &[topic, account], &points[1..]),
+        log(&foreign, &[topic], &[0xff; 256]),
+    ];
+    let logs = round.concat().repeat(AWARDS as usize);
+    std::fs::write(project.join("tasks.toml"), format!("[[question]]\nname = \"a flood\"\ncall = \"halve\"\n{logs}"))
+        .unwrap();
+
+    let out = run(project, &["test", "--record"]).success();
+    let entry = (Bytes::from(account), Bytes::from(U256::from(3 * AWARDS).abi_encode()));
+    let root = keccak256(keccak256(entry.abi_encode_params()));
+    assert!(out.contains("events: 5000, keys: 1") && out.contains(&root.to_string()), "{out}");
+    assert!(!out.contains("      warning"), "{out}");
+}
+
 fn gives_the_recorded_roots(language: &str, run: Runner) {
     let folder = tempfile::tempdir().unwrap();
     for (name, template) in [("scores", "state"), ("squares", "onchain")] {
@@ -40,6 +73,7 @@ fn gives_the_recorded_roots(language: &str, run: Runner) {
         assert_eq!(count, if template == "state" { 2 } else { 0 });
     }
     assert_recorded_roots(&folder.path().join("scores"), run);
+    assert_root_under_a_flood(&folder.path().join("scores"), run);
 }
 
 #[test]
@@ -59,6 +93,7 @@ fn the_rust_template_gives_the_recorded_roots_and_runs_in_dev() {
     let _alone = alone();
     let out = finish(&mut eigenshift(&project, ["dev", "--tasks", "2", "--every", "100ms"]), STEP_TIMEOUT).success();
     assert!(out.contains(&first_root[..10]), "{out}");
+    assert_root_under_a_flood(&project, plugin);
 }
 
 #[test]
