@@ -23,12 +23,13 @@ use super::candidate::{Candidate, Claims, Cluster};
 use super::refusal::{NoResponse, call_failed};
 use super::terms::{CONSENT_ADVICE, depth};
 use crate::chain::confirmed;
-use crate::logic::numbering::is_in_range;
+use crate::logic::numbering::{is_in_range, may_assign};
 use crate::logic::observed::plain_request;
 use crate::logic::triggers::{feeds, name_of, plan_event, schedule_of};
 use crate::logic::{Callbacks, Numbering, TaskSource, catch_panic};
 use crate::util::cache::Cache;
 
+const CONTRACTS_INDEX: &str = "the task uses an index that only the contract may assign";
 pub(crate) const TASK_MISMATCH: &str = "its plugin derives a different task, or none, from the task's trigger";
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
 /// A node remembers the triggers of this many of the latest tasks that it created.
@@ -276,6 +277,12 @@ impl Origin<'_> {
         if new.index.is_none() && !self.is_own_index() {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
+        if new.index.is_none()
+            && !self.may_keep_index
+            && !may_assign(self.rules(), self.logic, self.trigger, task.spec.index).await.map_err(call_failed)?
+        {
+            return Err(NoResponse::invalid(CONTRACTS_INDEX));
+        }
         if new.index.is_none() && task.has_recycled_index {
             return Err(NoResponse::invalid("the cluster has already given the task's index to another task"));
         }
@@ -329,7 +336,12 @@ impl Origin<'_> {
         let why = if ignores_trigger_kind(rules, logic, source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
         } else if matches!(own, Ok(TriggerPlan::Transact(_))) || self.is_numbered_by_contract(source).await? {
-            "the task uses an index that only the contract may assign"
+            CONTRACTS_INDEX
+        } else if matches!((&trigger, &own), (Trigger::Timer { .. }, Ok(TriggerPlan::Create(_))))
+            && source.is_reproducible()
+            && rules.supplies_triggers()
+        {
+            TASK_MISMATCH
         } else if !matches!(own, Ok(TriggerPlan::Create(_)))
             && only_serves_contracts(rules, logic)
             && !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty()

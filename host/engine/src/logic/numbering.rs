@@ -39,6 +39,17 @@ pub(crate) fn is_in_range(rules: Rules, logic: &dyn Callbacks, planned: Option<T
     }
 }
 
+/// Whether the cluster may assign `index` to a task of `trigger`, because no question of the contract can have it.
+pub(crate) async fn may_assign(
+    rules: Rules,
+    logic: &dyn Callbacks,
+    trigger: &TriggerId,
+    index: TaskIndex,
+) -> Result<bool, CallError> {
+    let is_contracts = (logic.first_index()..CLUSTER_INDEX_FLAG).contains(&index);
+    Ok(!is_contracts || cluster_flag(rules, logic, trigger).await? == 0)
+}
+
 /// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0.
 pub(crate) async fn cluster_flag(
     rules: Rules,
@@ -60,7 +71,77 @@ pub(crate) async fn cluster_flag(
 
 #[cfg(test)]
 mod tests {
+    use async_trait::async_trait;
+    use eigenshift_ledger::queue::SOURCE_FLAG;
+    use eigenshift_types::logic::{EventFilter, Signable, Task, Trigger, TriggerPlan};
+    use eigenshift_types::{Address, B256, BlockRef, Bytes};
+
     use super::*;
+    use crate::logic::{AggregateKey, PeerResponse, ProcessError, Signer, TaskSource};
+
+    /// Logic that declares no numbering, and follows this many contracts on the AVS's chain.
+    struct Follows(usize);
+
+    #[async_trait]
+    impl Callbacks for Follows {
+        fn bundle_digest(&self) -> B256 {
+            B256::ZERO
+        }
+
+        fn max_keys(&self) -> usize {
+            1
+        }
+
+        fn source(&self) -> Option<&dyn TaskSource> {
+            Some(self)
+        }
+
+        async fn on_task_request(&self, _: &Task) -> Result<Vec<Bytes>, CallError> {
+            unreachable!()
+        }
+
+        async fn on_submit_task_to_leader(
+            &self,
+            _: &Task,
+            _: &[Bytes],
+            _: &dyn Signer,
+        ) -> Result<Vec<Signable>, CallError> {
+            unreachable!()
+        }
+
+        async fn on_leader_process_task_response(
+            &self,
+            _: &Task,
+            _: &PeerResponse,
+        ) -> Result<AggregateKey, ProcessError> {
+            unreachable!()
+        }
+    }
+
+    #[async_trait]
+    impl TaskSource for Follows {
+        async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
+            Ok(vec![EventFilter { address: Address::ZERO, topics0: Vec::new() }; self.0])
+        }
+
+        async fn on_trigger(&self, _: BlockRef, _: &Trigger) -> Result<TriggerPlan, CallError> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_source_event_gets_no_index_that_an_event_of_the_home_chain_may_bring() {
+        for (contracts, log_index, index, expected) in [
+            (1, SOURCE_FLAG, 7, false),
+            (1, SOURCE_FLAG, 7 | CLUSTER_INDEX_FLAG, true),
+            (0, SOURCE_FLAG, 7, true),
+            (1, 0, 7, true),
+        ] {
+            let event = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index };
+            let allowed = may_assign(Rules::NEWEST, &Follows(contracts), &event, index).await.unwrap();
+            assert_eq!(allowed, expected, "{contracts} contracts, log {log_index}, index {index}");
+        }
+    }
 
     #[test]
     fn only_a_declared_numbering_limits_the_plugins_indexes() {

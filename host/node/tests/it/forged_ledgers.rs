@@ -46,34 +46,54 @@ async fn store_snapshot(cluster: &Cluster) {
     Wait::STEP.until_async("the snapshot is stored", stored).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_future_cron_slot_is_not_signed_although_the_ledger_has_its_task() {
-    /// The first second of the year 2100.
-    const SLOT: u64 = 4_102_444_800;
+/// Starts a node with reproducible logic, and returns a task that it has completed.
+async fn start_with_a_task() -> (Cluster, Task) {
     let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(1) }).await;
-    let probe = cluster.operators[0].probe.clone().timed();
+    let probe = cluster.operators[0].probe.clone().timed().reproducible();
     probe.on_triggers(|trigger| {
         let Trigger::Request(request) = trigger else { return None };
         Some(Ok(TriggerPlan::Create(NewTask { index: None, request: request.clone(), keys_expected: 1 })))
     });
-    cluster.operators[0].probe = probe.clone();
+    cluster.operators[0].probe = probe;
     cluster.run(0, cluster.native(0)).await;
     cluster.leader().await;
     let (genuine, outcome) = cluster.ended(cluster.request("genuine", *b"x").await).await;
     assert_eq!(outcome, Outcome::Done);
+    (cluster, genuine)
+}
 
-    probe.schedule(Schedule::Cron { name: "yearly".to_owned(), schedule: "0 0 1 1 *".parse().unwrap() });
-    // The index leaves room for a task of the schedule's latest firing.
+/// Puts a timer's task into the ledger, and returns its index.
+async fn forge_slot(cluster: &Cluster, genuine: Task, name: &str, second: u64, request: &[u8]) -> TaskIndex {
+    // The index leaves room for a task of a schedule's latest firing.
     let index = genuine.spec.index + 10;
     let forged = Task {
-        spec: TaskSpec { index, request: Bytes::copy_from_slice(&SLOT.to_be_bytes()), ..genuine.spec.clone() },
-        trigger: TriggerId::Timer { name: "yearly".to_owned(), start: SLOT * 1000 },
+        spec: TaskSpec { index, request: Bytes::copy_from_slice(request), ..genuine.spec.clone() },
+        trigger: TriggerId::Timer { name: name.to_owned(), start: second * 1000 },
         phase: Phase::Open,
         certificates: BTreeMap::new(),
         ..genuine
     };
-    forge(&cluster, |state| state.tasks.extend([(index, forged)])).await;
+    forge(cluster, |state| state.tasks.extend([(index, forged)])).await;
+    index
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_future_cron_slot_is_not_signed_although_the_ledger_has_its_task() {
+    /// The first second of the year 2100.
+    const SLOT: u64 = 4_102_444_800;
+    let (cluster, genuine) = start_with_a_task().await;
+    let schedule = Schedule::Cron { name: "yearly".to_owned(), schedule: "0 0 1 1 *".parse().unwrap() };
+    cluster.operators[0].probe.schedule(schedule);
+    let index = forge_slot(&cluster, genuine, "yearly", SLOT, &SLOT.to_be_bytes()).await;
     until_refused(&cluster, index, "slot has not begun").await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undeclared_timer_carries_no_request_of_the_ledgers_choice() {
+    let (cluster, genuine) = start_with_a_task().await;
+    let index = forge_slot(&cluster, genuine, "invented", 1, b"invented").await;
+    until_refused(&cluster, index, "derives a different task").await;
     cluster.end().await;
 }
 

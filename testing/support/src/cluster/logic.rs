@@ -58,6 +58,8 @@ pub struct Probe {
     submits_to: Option<Address>,
     /// Whether timers create tasks.
     timed: bool,
+    /// Whether it claims that every operator gets the same plan for a trigger.
+    is_reproducible: bool,
     schedules: Arc<Mutex<Vec<Schedule>>>,
     /// The contracts whose events create tasks.
     hears: Arc<Mutex<Vec<Address>>>,
@@ -90,6 +92,7 @@ impl Probe {
             obeys,
             submits_to: None,
             timed: false,
+            is_reproducible: false,
             schedules: Arc::default(),
             hears: Arc::default(),
             script: Arc::new(Mutex::new(Box::new(|_| None))),
@@ -104,6 +107,10 @@ impl Probe {
 
     pub fn timed(self) -> Self {
         Self { timed: true, ..self }
+    }
+
+    pub fn reproducible(self) -> Self {
+        Self { is_reproducible: true, ..self }
     }
 
     /// This schedule creates tasks, too. Only for a probe with timers.
@@ -317,6 +324,10 @@ impl TaskSource for Probe {
         assert!(!self.panics.send_replace(false), "as the test asked");
         self.timer_looks.send_modify(|looks| *looks += 1);
         Vec::new()
+    }
+
+    fn is_reproducible(&self) -> bool {
+        self.is_reproducible
     }
 
     fn schedules(&self) -> Vec<Schedule> {

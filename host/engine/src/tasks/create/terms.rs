@@ -27,7 +27,7 @@ use crate::authority::refusal::{NoResponse, call_failed};
 use crate::chain::operator_sets::{Scope, TaskOperators, missing_stake};
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
-use crate::logic::numbering::{check_plugin_index, is_in_range};
+use crate::logic::numbering::{check_plugin_index, may_assign};
 use crate::logic::observed::Observed;
 use crate::logic::triggers::plan_trigger;
 use crate::logic::triggers::{name_of, schedule_of, slot_number};
@@ -285,7 +285,7 @@ async fn bind(
     };
     // A contract may have assigned an index that this cluster must not use.
     let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| former.index < first);
-    let is_contracts = !is_in_range(ctx.ledger.read(State::rules), active, None, former.index);
+    let is_contracts = !may_assign(ctx.rules(), active, trigger, former.index).await.map_err(call_failed)?;
     let needs_index = new.index.is_none() && (is_inherited || is_contracts || is_displaced(ctx, former, &spec).await);
     let task = Task {
         spec,
