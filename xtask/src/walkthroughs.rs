@@ -2,8 +2,8 @@
 
 pub mod foundry;
 pub mod lints;
+pub mod localnet;
 pub mod projects;
-mod quickstarts;
 mod script;
 pub mod templates;
 pub mod tutorial;
@@ -106,7 +106,7 @@ grep -q "plugin-trap.*, at src/lib.rs:[0-9]" output.log
 grep -q "^    at .*(src/lib.rs:[0-9]" output.log
 "#;
 
-/// Puts the secret for the plugin of the tutorial into a separate file.
+/// Puts the secret for the plugin of the guide into a separate file.
 const SECRET: &str = r#"
 sed -i '/^\[secrets\]/d; /^api-key/d' tasks.toml
 echo "from a file" > key
@@ -136,8 +136,7 @@ pub fn operators(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
     let _ports = eigenshift_testing::process::default_ports();
-    operate(workspace)?;
-    quickstarts::follow(workspace)
+    operate(workspace)
 }
 
 /// Runs the pages for plugin authors.

@@ -96,10 +96,11 @@ const STAGES: &[Stage] = {
             "operators",
             &[Tests, Python, Registry],
             &[
-                ("quickstarts", walkthroughs::operators),
-                ("tutorial", walkthroughs::tutorial::in_rust),
-                ("localnet", walkthroughs::tutorial::launch_file),
-                ("localnet-state", walkthroughs::tutorial::shared_state),
+                ("operator-guides", walkthroughs::operators),
+                ("tutorial", walkthroughs::tutorial::follow),
+                ("web-service", walkthroughs::localnet::in_rust),
+                ("localnet", walkthroughs::localnet::launch_file),
+                ("localnet-state", walkthroughs::localnet::shared_state),
             ],
         ),
         stage(Extended, "mixed", &[Tests], &[("previous-release", releases::previous)])
@@ -185,8 +186,8 @@ const STAGES: &[Stage] = {
             &[Tests, Node, Python, Go],
             &[
                 ("guides", walkthroughs::run),
-                ("tutorial-languages", walkthroughs::tutorial::in_other_languages),
-                ("localnet-eigenlayer", walkthroughs::tutorial::launch_file_on_eigenlayer),
+                ("web-service-languages", walkthroughs::localnet::in_other_languages),
+                ("localnet-eigenlayer", walkthroughs::localnet::launch_file_on_eigenlayer),
                 ("book", docs::book),
             ],
         ),

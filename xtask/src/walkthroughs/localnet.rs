@@ -1,5 +1,5 @@
-//! Follow the tutorial in one language, and compare the output with the page. Also run `team localnet` with a production launch file,
-//! and with shared state.
+//! Follow the web service's example in one language, and compare the output with the page. Also run `team localnet` with a production
+//! launch file, and with shared state.
 
 use anyhow::{Context, Result};
 use eigenshift_testing::eigenlayer_contracts;
@@ -11,12 +11,12 @@ use super::script::{script, script_for};
 use super::{read, run_script_in, section};
 use crate::suite::Suite;
 
-const PAGE: &str = "docs/teams/tutorial.md";
-/// At this heading, the tutorial's network has a declined question.
+const PAGE: &str = "docs/teams/web-service.md";
+/// At this heading, the example's network has a declined question.
 const FIX_HEADING: &str = "## Ship a fix";
 const READER: &str = include_str!("localnet.sh");
 
-/// Also follows the two guides whose examples run on the tutorial's network.
+/// Also follows the two guides whose examples run on this network.
 pub fn in_rust(workspace: &Workspace) -> Result<()> {
     let diagnose = script(&read(workspace, "docs/teams/diagnose.md")?);
     let release = script(section(&read(workspace, "docs/teams/release.md")?, "## The next version", "## Roll back")?);
@@ -56,7 +56,7 @@ fn run(workspace: &Workspace, what: &str, commands: &str) -> Result<String> {
         // The SDK's macros are already compiled there.
         workspace.root.join("plugins/target").display(),
     );
-    run_script_in(workspace, "tutorial", what, &script)
+    run_script_in(workspace, "localnet", what, &script)
 }
 
 fn follow(workspace: &Workspace, language: &str, before_fix: &str, after_fix: &str) -> Result<()> {
@@ -66,5 +66,5 @@ fn follow(workspace: &Workspace, language: &str, before_fix: &str, after_fix: &s
     let start = script_for(start, Some(language));
     let fix = script_for(fix, Some(language));
     let commands = format!("{start}{before_fix}{fix}{after_fix}stop_network INT\ncheck_no_node_compiled");
-    run(workspace, &format!("the tutorial in {language}"), &commands).map(drop)
+    run(workspace, &format!("the web service's example in {language}"), &commands).map(drop)
 }
