@@ -383,6 +383,14 @@ mod tests {
     }
 
     #[test]
+    fn the_auto_window_survives_other_changes_until_a_duration_replaces_it() {
+        let plain = Settings::new(Address::repeat_byte(1));
+        let auto = set(&plain, "window=auto").unwrap();
+        assert!(set(&auto, "expiry=5m").unwrap().has_auto_window());
+        assert_eq!(set(&auto, "window=250ms"), Ok(Settings { window_ms: 250, ..plain }));
+    }
+
+    #[test]
     fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
         for ledger_version in LEDGER_VERSIONS {
             let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };

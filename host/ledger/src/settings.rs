@@ -108,6 +108,7 @@ pub struct Settings {
     /// How long the aggregator waits for more signatures once the thresholds are met, in milliseconds.
     pub window_ms: u64,
     /// The aggregator stops waiting when at most this many operators have not signed. Each non-signer costs gas on chain.
+    /// The highest value, with a `window_ms` of 250, stands for `window = "auto"`.
     pub window_non_signers: u32,
     pub expiry: Expiry,
     /// Number of blocks that must follow an event or a receipt before it is confirmed. If 0, inclusion in a block is enough. If `None`, the
@@ -142,6 +143,10 @@ pub struct Settings {
 
 /// Bounds the number of disagreements in the state.
 const MAX_TRIAL_TASKS: u32 = 1024;
+
+/// The values of `window_ms` and `window_non_signers` that stand for `window = "auto"`. The settings cannot gain a field, and
+/// this pair has no other use: with so many non-signers allowed, earlier releases do not wait at all.
+const AUTO_WINDOW: (u64, u32) = (250, u32::MAX);
 
 /// The ledger version of new clusters, unless their settings select an older version.
 pub const LEDGER_VERSION: u32 = 7;
@@ -183,13 +188,27 @@ impl Settings {
     }
 
     /// Returns the defaults of the `eigenshift` program: those of [`Settings::new`], except that the aggregator rotates
-    /// instead of the leader, and 256 tasks may be open.
+    /// instead of the leader, and 256 tasks may be open. With BLS keys, the program adds [`Settings::with_auto_window`].
     #[must_use]
     pub fn recommended(registry: impl Into<Registry>) -> Self {
         let mut settings = Self::new(registry);
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 256;
         settings
+    }
+
+    /// Makes the aggregator wait up to 250 ms for the last signers, but only where that saves gas: for a result that goes on
+    /// chain with BLS signatures, and for members that are up. Overwrites both `window_ms` and `window_non_signers`.
+    #[must_use]
+    pub fn with_auto_window(self) -> Self {
+        let (window_ms, window_non_signers) = AUTO_WINDOW;
+        Self { window_ms, window_non_signers, ..self }
+    }
+
+    /// See [`Settings::with_auto_window`].
+    #[must_use]
+    pub fn has_auto_window(&self) -> bool {
+        (self.window_ms, self.window_non_signers) == AUTO_WINDOW
     }
 
     #[must_use]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eigenshift_ledger::State;
-use eigenshift_types::{Address, CollectTree, NodeId};
+use eigenshift_types::{Address, B256, CollectTree, NodeId};
 
 use super::AvsContext;
 use crate::chain::delegations::{Credential, Purpose, REFRESH_INTERVAL};
@@ -12,6 +12,14 @@ use crate::chain::delegations::{Credential, Purpose, REFRESH_INTERVAL};
 pub(crate) fn known_accounts(state: &State) -> Vec<Address> {
     let logged = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().flat_map(|set| &set.operators);
     state.members.values().map(|member| member.operator()).chain(logged.map(|record| record.address)).collect()
+}
+
+/// Whether a member is worth waiting for: it is up, and has not reported that it refuses or cannot yet run the bundle.
+pub(crate) fn is_expected_to_sign(state: &State, node: NodeId, bundle: B256) -> bool {
+    let reports = state.bundle_reports.get(&bundle);
+    let has_declined =
+        reports.is_some_and(|reports| reports.refused.contains_key(&node) || reports.waiting.contains_key(&node));
+    state.members.get(&node).is_some_and(|member| !member.down) && !has_declined
 }
 
 impl AvsContext {

@@ -19,12 +19,17 @@ pub fn keys(settings: &Settings) -> Vec<(&'static str, Value)> {
         Policy::Every(tasks) => ("every", Some(("rotation-every", json!(tasks)))),
         Policy::IntervalMs(ms) => ("interval", Some(("rotation-interval", duration_value(ms)))),
     };
+    let (window, non_signers) = if settings.has_auto_window() {
+        (json!("auto"), 0)
+    } else {
+        (duration_value(settings.window_ms), settings.window_non_signers)
+    };
     let mut keys = vec![
         ("quorums", json!(settings.quorums.numbers)),
         ("thresholds", json!(settings.quorums.thresholds)),
         ("allow-minority-thresholds", json!(settings.allow_minority_thresholds)),
-        ("window", duration_value(settings.window_ms)),
-        ("window-non-signers", json!(settings.window_non_signers)),
+        ("window", window),
+        ("window-non-signers", json!(non_signers)),
         match settings.expiry {
             Expiry::Ms(ms) => ("expiry", duration_value(ms)),
             Expiry::Blocks(blocks) => ("expiry-blocks", json!(blocks)),

@@ -35,11 +35,13 @@ pub struct ClusterConfig {
     /// Example: `allow-minority-thresholds = true`
     allow_minority_thresholds: Option<bool>,
     /// How long the aggregator waits for more signatures after the thresholds are reached, at most `10m`. Each missing
-    /// signer costs gas on chain.
-    /// Default: `0ms`.
+    /// BLS signer costs gas on chain. `"auto"` waits up to 250 ms, only for results that go on chain with BLS signatures, and only
+    /// for members that are up. A duration applies to every task and operator.
+    /// Default: `"auto"`; `0ms` with `window-non-signers` or an older `ledger-version`.
     /// Example: `window = "500ms"`
-    window: Option<Span>,
+    window: Option<WindowKey>,
     /// The aggregator stops waiting before the end of `window` once the number of missing signers drops to this value.
+    /// It needs a duration in `window`.
     /// Default: `0`.
     /// Example: `window-non-signers = 1`
     window_non_signers: Option<u32>,
@@ -214,6 +216,27 @@ impl TryFrom<String> for DeadlineKey {
     }
 }
 
+/// A duration, or `None` for `"auto"`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "toml::Value")]
+struct WindowKey(Option<Span>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; or \"auto\"")]
+struct InvalidWindow(ValueError);
+
+impl TryFrom<toml::Value> for WindowKey {
+    type Error = InvalidWindow;
+
+    fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        if text == "auto" {
+            return Ok(Self(None));
+        }
+        Duration::from_text(&text).map(|time| Self(Some(Span(time)))).map_err(InvalidWindow)
+    }
+}
+
 fn to_millis(span: Span) -> u64 {
     u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
@@ -286,8 +309,18 @@ impl ClusterConfig {
         set(&mut settings.quorums.numbers, self.quorums);
         set(&mut settings.quorums.thresholds, self.thresholds);
         set(&mut settings.allow_minority_thresholds, self.allow_minority_thresholds);
-        set(&mut settings.window_ms, self.window.map(to_millis));
         set(&mut settings.window_non_signers, self.window_non_signers);
+        match (self.window, settings.window_non_signers) {
+            (Some(WindowKey(Some(span))), _) => settings.window_ms = to_millis(span),
+            (Some(WindowKey(None)), 1..) => {
+                return Err(ClusterError::Rule("window-non-signers needs a duration in window"));
+            }
+            // An older ledger version admits releases whose configuration cannot say "auto".
+            (window, 0) if (window.is_some() || settings.rules().is_newest()) && !registry.kind().is_ecdsa() => {
+                settings = settings.with_auto_window();
+            }
+            _ => {}
+        }
         if self.expiry.is_some() && self.expiry_blocks.is_some() {
             return Err(ClusterError::TwoExpiries);
         }
@@ -329,12 +362,37 @@ impl ClusterConfig {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_types::StakeRegistry;
+
     use super::*;
 
     #[test]
-    fn an_empty_section_gives_the_settings_that_embedders_get() {
+    fn an_empty_section_gives_the_recommended_settings_with_the_auto_window() {
         let registry = Registry::from(Address::repeat_byte(1));
-        assert_eq!(ClusterConfig::default().settings(registry, Curve::default()), Ok(Settings::recommended(registry)));
+        let expected = Settings::recommended(registry).with_auto_window();
+        assert_eq!(ClusterConfig::default().settings(registry, Curve::default()), Ok(expected));
+    }
+
+    #[test]
+    fn only_a_new_bls_cluster_without_a_window_of_its_own_waits_automatically() {
+        let bls = Registry::from(Address::repeat_byte(1));
+        let ecdsa = Registry::EcdsaStakeRegistry(StakeRegistry { address: Address::repeat_byte(1), block: 0 });
+        let window = |text: &str, registry| {
+            let config: ClusterConfig = eigenshift_config::toml::from_str(text).unwrap();
+            config.settings(registry, Curve::Bn254).map(|settings| (settings.has_auto_window(), settings.window_ms))
+        };
+        for (text, registry, expected) in [
+            ("", bls, (true, 250)),
+            ("window = \"auto\"\nwindow-non-signers = 0\nledger-version = 6", bls, (true, 250)),
+            ("window = \"250ms\"", bls, (false, 250)),
+            ("window = \"0ms\"", bls, (false, 0)),
+            ("window-non-signers = 1", bls, (false, 0)),
+            ("ledger-version = 6", bls, (false, 0)),
+            ("", ecdsa, (false, 0)),
+        ] {
+            assert_eq!(window(text, registry), Ok(expected), "{text}");
+        }
+        assert!(window("window = \"auto\"\nwindow-non-signers = 1", bls).is_err());
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_aggregation::{Event, Events, Evidence, Policy, TaskAggregation};
-use eigenshift_ledger::{Command, Settings};
+use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
+use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
 use futures::FutureExt;
 use tokio::sync::{Mutex, watch};
@@ -14,6 +14,7 @@ use tracing::Instrument;
 use crate::context::AvsContext;
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
+use crate::tasks::aggregate::window::policy_of;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::telemetry::counters::Counter;
 use crate::util::coalescer::MAX_GROUP_ITEMS;
@@ -86,20 +87,12 @@ impl Certifier {
     }
 }
 
-fn policy_of(settings: &Settings) -> Policy {
-    match settings.window_ms {
-        0 => Policy::AtQuorum,
-        window => {
-            Policy::Wait { at_most: Duration::from_millis(window), non_signers: settings.window_non_signers as usize }
-        }
-    }
-}
-
 async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskAggregation> {
     let (task, cluster_max_response_keys, policy) = ctx.ledger.read(|state| {
         let task = state.live_task(index)?.clone();
         let settings = state.settings.as_ref()?;
-        Some((task, settings.keys_per_task as usize, policy_of(settings)))
+        let policy = policy_of(state, settings, &task);
+        Some((task, settings.keys_per_task as usize, policy))
     })?;
     let logic_max_response_keys = ctx.logic_of(&task.spec)?.max_keys();
     let operators = match ctx.operator_sets.already_decoded(task.spec.set_digest) {

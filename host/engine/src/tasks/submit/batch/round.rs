@@ -12,6 +12,7 @@ use eigenshift_types::{B256, Bitmap, Bytes, CollectTree, NodeId, TaskIndex, Task
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::plan::tasks_to_drop;
+use crate::context::members::is_expected_to_sign;
 use crate::peers::bodies::{BatchEntry, BatchReply, RelayedBatch};
 use crate::peers::{self, messages};
 use crate::tasks::errors::StepError;
@@ -42,6 +43,7 @@ pub(super) struct Round<'a> {
     signer: &'a BatchSigner,
     pub operators: Arc<Operators>,
     quorums: TaskQuorums,
+    bundle: B256,
 }
 
 impl<'a> Round<'a> {
@@ -53,7 +55,7 @@ impl<'a> Round<'a> {
         let operators = operators.ok_or(StepError::CertificateMismatch)?;
         let quorums = signer.ctx.authority.pins.certifying(&spec.quorums);
         let quorums = TaskQuorums::resolve(&operators, &quorums).map_err(|_| StepError::CertificateMismatch)?;
-        Ok(Self { signer, operators, quorums })
+        Ok(Self { signer, operators, quorums, bundle: spec.bundle_digest })
     }
 
     /// Collects signatures over `digest`. An operator that lacks a response is asked again, because it may just be
@@ -65,6 +67,10 @@ impl<'a> Round<'a> {
             (node, position, self.ask(node, position, entries, digest).await)
         };
         let members = ctx.ledger.read(|state| self.members(state));
+        let mut awaited: BTreeSet<NodeId> = ctx.ledger.read(|state| {
+            let nodes = members.iter().map(|(node, _)| *node);
+            nodes.filter(|node| is_expected_to_sign(state, *node, self.bundle)).collect_tree()
+        });
         let mut pending: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, Duration::ZERO)).collect();
         let mut deadline = ctx.now() + self.signer.timeout();
         let mut signatures = BTreeMap::new();
@@ -72,6 +78,9 @@ impl<'a> Round<'a> {
         while let Some(Some((node, position, vote))) =
             ctx.env.timeout(deadline.saturating_sub(ctx.now()), pending.next()).await
         {
+            if !matches!(vote, Vote::Lacks(_)) {
+                awaited.remove(&node);
+            }
             match vote {
                 Vote::Signed(signature) => {
                     signatures.insert(position, signature);
@@ -85,7 +94,7 @@ impl<'a> Round<'a> {
             }
             if self.are_enough(signatures.keys()) {
                 // With ECDSA it is each signer that costs gas.
-                if self.operators.scheme().curve().is_none() {
+                if awaited.is_empty() || self.operators.scheme().curve().is_none() {
                     break;
                 }
                 deadline = deadline.min(ctx.now() + STRAGGLER_TIMEOUT);
