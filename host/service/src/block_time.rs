@@ -148,10 +148,10 @@ impl BlockTime {
         let mut warnings = Vec::new();
         let Ok(manifest) = Manifest::parse(bundle.manifest()) else { return warnings };
         let head = chain.heads().borrow().block.hash;
-        if let Some(settings) = manifest.batch
+        if let Some(wait) = manifest.batch.and_then(|batch| batch.wait)
             && let Ok(Some(span)) = batch::max_span(chain, service_manager, head).await
         {
-            warnings.extend(self.span_warning(span.into(), settings.wait));
+            warnings.extend(self.span_warning(span.into(), wait));
         }
         if let Some(state) = &manifest.state
             && let Ok(Some(seconds)) = probe(chain, service_manager, stepIntervalCall { isBehind: false }).await

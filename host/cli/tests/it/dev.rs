@@ -248,12 +248,14 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_the_template_sends_batches_once_their_table_is_uncommented() {
+fn long_the_template_batches_the_questions_of_several_blocks_if_it_has_a_wait() {
     let _alone = alone();
     let workspace = tempfile::tempdir().unwrap();
     onchain(workspace.path());
     let path = workspace.path().join("my-avs/avs.toml");
-    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("# [batch]", "[batch]")).unwrap();
+    let manifest = std::fs::read_to_string(&path).unwrap().replace("# [batch]", "[batch]");
+    // Each of these questions has its own block.
+    std::fs::write(&path, manifest.replace("\n[batch]\n", "\n[batch]\nwait = \"10s\"\n")).unwrap();
     let mut dev = Dev::start(workspace.path(), &["--payload", "12"]);
     dev.wait(0, "on chain in a batch of ");
 }

@@ -254,7 +254,7 @@ async fn doctor_says_once_why_answers_go_alone_with_or_without_a_running_node() 
     let folder = tempfile::tempdir().unwrap();
     let plugin = components().join("price-oracle").display().to_string();
     let manifest = std::fs::read_to_string(format!("{plugin}.avs.toml")).unwrap();
-    write(folder.path(), "avs.toml", &format!("{manifest}\n[batch]\n"));
+    write(folder.path(), "avs.toml", &format!("{manifest}\n[batch]\nwait = \"10s\"\n"));
     write_keys(folder.path());
     let doctor = |manager: Address, http: u16, cluster: &str| {
         let text = config(node.url(), manager, &format!("registry = \"{contract}\""), http)

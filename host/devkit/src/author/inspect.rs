@@ -102,8 +102,11 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
     let submits = report.exports.iter().any(|export| export.name.starts_with(SUBMISSION_INTERFACE));
     match manifest.batch {
         Some(batch) if submits => println!(
-            "  batches: at most {} answers in one call of submitBatch; an answer waits up to {:?} for others",
-            batch.size, batch.wait
+            "  batches: at most {} answers in one call of submitBatch; an answer waits {}",
+            batch.size,
+            batch
+                .wait
+                .map_or_else(|| "only for those of its block".to_owned(), |wait| format!("up to {wait:?} for others"))
         ),
         Some(_) => {
             println!("  batches: none; [batch] has no effect, because the plugin does not export task-submission")

@@ -18,6 +18,8 @@ use crate::util::cache::Cache;
 /// Maximum block range of one query. It must exceed the [`Pager::overlap`].
 const MAX_SPAN: Tolerance = Tolerance::new(MAX_SPAN_BLOCKS, Duration::from_secs(400));
 const MAX_SPAN_BLOCKS: u64 = 500;
+/// Enough for two of the largest batches.
+const MAX_SEEN_EVENTS: usize = 128;
 /// Number of blocks in a query that looks for pruned logs.
 const PROBE_SPAN_BLOCKS: u64 = 32;
 /// Target number of events per page. Paging keeps memory use independent of the backlog.
@@ -205,9 +207,21 @@ pub(crate) struct EventFinder {
     receipts: Cache<B256, (Duration, Arc<Receipt>), MAX_RECEIPTS>,
     /// Serializes the renewal of cached receipts, so that a burst of tasks shares one RPC request.
     fetching: tokio::sync::Mutex<()>,
+    /// The events that this node has come across last, perhaps before they had a task. Newer ones evict them.
+    seen: Cache<QuestionId, (), MAX_SEEN_EVENTS>,
 }
 
 impl EventFinder {
+    /// Notes that an event is on chain.
+    pub fn note_seen(&self, id: QuestionId) {
+        self.seen.put(id, ());
+    }
+
+    /// The events of a block that this node knows of without a request.
+    pub fn seen_in(&self, block: BlockRef) -> Vec<QuestionId> {
+        self.seen.lock().iter().map(|(id, ())| *id).filter(|id| id.block() == block).collect()
+    }
+
     /// Returns an event if it is on the canonical chain. If the receipt of its transaction is unavailable, the event is found only if one
     /// of `feeds` selects it.
     pub async fn find(
@@ -224,7 +238,10 @@ impl EventFinder {
                 None => self.find_log(chain, &feed.filters, id, now).await.map(|log| log.map(Event::of_own_chain)),
             };
             match found {
-                Ok(Some(event)) => return Ok(Some(event)),
+                Ok(Some(event)) => {
+                    self.note_seen(*id);
+                    return Ok(Some(event));
+                }
                 Ok(None) => {}
                 Err(error) => outcome = Err(error),
             }

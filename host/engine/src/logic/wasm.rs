@@ -244,7 +244,11 @@ impl Callbacks for WasmCallbacks {
     }
 
     fn batch(&self) -> Option<BatchSettings> {
-        self.plugin.manifest().batch
+        Some(self.plugin.manifest().batch?.settings())
+    }
+
+    fn batches_by_block(&self) -> bool {
+        self.plugin.manifest().batch.is_some_and(|batch| batch.wait.is_none())
     }
 
     fn applications(&self) -> Option<ApplicationSettings> {

@@ -12,6 +12,7 @@
 //!
 //! - this module: the keys with their limits and descriptions.
 //! - `triggers`: the timers, schedules and events that create tasks.
+//! - `batch`: answers that share a transaction.
 //! - `chains`: the source chains.
 //! - `shared_state`: the map that operators share.
 //! - `subscriptions`: the blocks in which a contract's events count.
@@ -22,6 +23,7 @@
 //! - `asks`: the permissions and limits that a bundle requests from an operator, and which of them are new.
 
 mod asks;
+mod batch;
 mod chains;
 mod event;
 mod read;
@@ -39,7 +41,7 @@ use std::fmt;
 use std::time::Duration;
 
 use eigenshift_types::logic::{
-    ApplicationSettings, BatchSettings, DEFAULT_CALL_TIME, MAX_CALL_TIME, Numbering, ObserveSettings, Subscription,
+    ApplicationSettings, DEFAULT_CALL_TIME, MAX_CALL_TIME, Numbering, ObserveSettings, Subscription,
 };
 use eigenshift_types::{B256, Bytes, CollectTree, TaskIndex};
 use serde::de::Error;
@@ -47,6 +49,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::egress::Rule;
 pub use asks::Ask;
+pub use batch::BatchTable;
 pub use chains::SourceChain;
 pub use event::EventSignature;
 #[cfg(feature = "schema")]
@@ -337,32 +340,6 @@ fn observe<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ObserveS
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-#[cfg_attr(feature = "schema", schemars(inline))]
-struct BatchTable {
-    /// Maximum number of answers in one transaction. The cluster's `max-open-tasks` also limits it.
-    #[serde(with = "Number::<2, 64>")]
-    size: u32,
-    /// How long a certified answer waits for others: 0 to 5 minutes. It never waits beyond half of its task's lifetime.
-    #[serde(with = "Period::<0, 300_000>")]
-    #[cfg_attr(feature = "schema", schemars(extend("default" = "10s")))]
-    wait: Duration,
-}
-
-impl Default for BatchTable {
-    fn default() -> Self {
-        let BatchSettings { size, wait } = BatchSettings::default();
-        Self { size, wait }
-    }
-}
-
-fn batch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BatchSettings>, D::Error> {
-    let BatchTable { size, wait } = BatchTable::deserialize(deserializer)?;
-    Ok(Some(BatchSettings { size, wait }))
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[cfg_attr(feature = "schema", schemars(inline))]
 struct ApplicationsTable {
@@ -533,9 +510,9 @@ pub struct Manifest {
     pub observe: Option<ObserveSettings>,
     /// Lets many answers share one transaction and one signature check. The service manager must inherit `Batches.sol`. The table may be
     /// empty. Nodes of release 0.2 refuse it.
-    #[serde(default, deserialize_with = "batch")]
+    #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "BatchTable", extend("default" = null)))]
-    pub batch: Option<BatchSettings>,
+    pub batch: Option<BatchTable>,
     /// Lets applications request tasks through the operators' application listeners. Every operator works for these tasks, and pays for
     /// their transactions. The table may be empty. Nodes of release 0.2 refuse it.
     #[serde(default, deserialize_with = "applications")]

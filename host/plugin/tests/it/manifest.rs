@@ -187,11 +187,9 @@ fn batches_are_off_without_their_table_which_has_defaults_and_limits() {
     for (keys, size, seconds) in
         [("", 16, 10), ("size = 2\nwait = \"0s\"", 2, 0), ("size = 64\nwait = \"5m\"", 64, 300)]
     {
-        assert_eq!(
-            parse(keys).unwrap().batch,
-            Some(BatchSettings { size, wait: Duration::from_secs(seconds) }),
-            "{keys}"
-        );
+        let table = parse(keys).unwrap().batch.unwrap();
+        assert_eq!(table.settings(), BatchSettings { size, wait: Duration::from_secs(seconds) }, "{keys}");
+        assert_eq!(table.wait.is_some(), keys.contains("wait"), "{keys}");
     }
     for invalid in ["size = 1", "size = 65", "wait = \"300001ms\"", "wait = 10"] {
         assert_eq!(parse(invalid).unwrap_err().code(), "manifest-value", "{invalid}");
@@ -253,7 +251,7 @@ fn every_key_is_read() {
     assert_eq!(parsed.transactions, [TransactionRule::default(), rule]);
     assert_eq!(parsed.reuse_calls, 1000);
     assert_eq!(parsed.call_gas, 5_000_000);
-    assert_eq!(parsed.batch, Some(BatchSettings { size: 8, wait: Duration::from_secs(2) }));
+    assert_eq!(parsed.batch.unwrap().settings(), BatchSettings { size: 8, wait: Duration::from_secs(2) });
     let golden = Golden { index: 7, request: Bytes::from_static(&[1, 2]), digest: B256::repeat_byte(0x33) };
     assert_eq!(parsed.golden, [golden]);
 }

@@ -5,8 +5,8 @@ use eigenshift_engine::batch_blocker;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_plugin::Manifest;
+use eigenshift_plugin::manifest::BatchTable;
 use eigenshift_types::duration;
-use eigenshift_types::logic::BatchSettings;
 
 use super::finding::Finding::{self, Passed, Warning};
 use crate::ServiceError;
@@ -34,7 +34,7 @@ async fn check_contract(operator: &Operator) -> Result<Finding, ServiceError> {
 }
 
 /// Returns the settings that prevent batches, or make them smaller than the manifest asks for.
-fn settings_warnings(BatchSettings { size, wait }: BatchSettings, settings: &Settings) -> Vec<String> {
+fn settings_warnings(BatchTable { size, wait }: BatchTable, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let open = settings.max_open_tasks;
     if let Some(why) = batch_blocker(settings) {
@@ -45,7 +45,7 @@ fn settings_warnings(BatchSettings { size, wait }: BatchSettings, settings: &Set
         ));
     }
     // An expiry in blocks has no known duration.
-    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+    let wait_ms = u64::try_from(wait.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
     if let Expiry::Ms(expiry_ms) = settings.expiry
         && wait_ms > expiry_ms / 2
     {
@@ -60,6 +60,8 @@ fn settings_warnings(BatchSettings { size, wait }: BatchSettings, settings: &Set
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use eigenshift_ledger::settings::Mode;
     use eigenshift_types::Address;
 
@@ -87,12 +89,13 @@ mod tests {
             ),
         ];
         for (change, fixes) in cases {
-            // These are just enough for the default size and wait.
+            // These are just enough for the table.
             let mut settings =
                 Settings { max_open_tasks: 16, expiry: Expiry::Ms(20_000), ..Settings::new(Address::ZERO) };
             settings.rotation.mode = Mode::Assignment;
             change(&mut settings);
-            let warnings = settings_warnings(BatchSettings::default(), &settings);
+            let table = BatchTable { size: 16, wait: Some(Duration::from_secs(10)) };
+            let warnings = settings_warnings(table, &settings);
             assert_eq!(warnings.len(), fixes.len(), "{warnings:?}");
             for (warning, fix) in warnings.iter().zip(fixes) {
                 assert!(warning.contains(*fix), "{fix}: {warning}");

@@ -142,10 +142,15 @@ impl Submission<'_> {
                 }
                 continue;
             };
+            let new = self.new_certificates.of(&task);
+            // Siblings may appear until the first certificate does.
+            let is_certified = !(new.is_empty() && task.certificates.is_empty());
+            if is_certified && may_join_batch(&task, &self.state) && self.batcher.is_lone(&task) {
+                self.state.goes_alone = true;
+            }
             // The ledger would refuse a whole batch because of one uncommitted certificate.
             if !may_join_batch(&task, &self.state) {
-                let new = self.new_certificates.of(&task).into_iter();
-                task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
+                task.certificates.extend(new.into_iter().map(|certificate| (certificate.key.clone(), certificate)));
             }
             // `next` tracks only the last intent (the ledger's record of a signed transaction, written before the transaction is sent). If
             // the task was reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded
@@ -427,6 +432,15 @@ impl Submission<'_> {
         }
     }
 
+    /// Whether somebody else has answered a task whose batch reverted in `block`. Anybody can do that with a copy of the batch.
+    async fn is_overtaken(&self, task: &Task, block: BlockRef) -> Result<bool, StepError> {
+        match is_result_on_chain(self.ctx, task, block).await {
+            // A broken `is-answered` must not keep the answer from going alone.
+            Err(StepError::Plugin(error)) if !error.is_transient() => Ok(false),
+            is_answered => is_answered,
+        }
+    }
+
     /// Looks for a confirmed transaction that has submitted the task's result.
     async fn receipts(&mut self, task: &Task) -> Result<Receipts, SubmitError> {
         let mut failed = 0;
@@ -462,12 +476,13 @@ impl Submission<'_> {
                 }
             }
             let is_batch = self.outbox.call_of(intent.tx).is_some_and(|call| call.is_batch());
-            if is_batch && !std::mem::replace(&mut self.has_failed_in_batch, true) {
+            if is_batch && !self.has_failed_in_batch {
                 if receipt.success {
                     self.batcher.note_fallback(Fallback::CallFailed);
-                } else {
+                } else if !self.is_overtaken(task, receipt.block).await? {
                     self.batcher.note_revert();
                 }
+                self.has_failed_in_batch = true;
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
             // Those of an earlier attempt may be another bundle's.

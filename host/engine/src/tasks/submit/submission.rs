@@ -141,8 +141,8 @@ pub(crate) struct SubmissionState {
     pub reverted_since: Option<u64>,
     /// The chain head at which this node last checked the receipts of the task's recorded transactions.
     checked_at: Option<BlockRef>,
-    /// Whether the answer has missed its batch.
-    goes_alone: bool,
+    /// Whether the answer has missed its batch, or has no other to wait for.
+    pub goes_alone: bool,
 }
 
 /// Whether a task's answer may still join a batch. It has one chance: any later transaction carries the task's own certificates.

@@ -125,6 +125,11 @@ impl Events {
 
     /// Proposes a group. The ledger accepts or refuses each task on its own. Returns a delay if the scan must pause.
     async fn commit(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, group: Group) -> Option<Duration> {
+        if let Some((first, _)) = group.drafts.first() {
+            // If this node aggregates the group, its batch waits for the rest of the block.
+            let rest = self.unread.iter().take_while(|event| event.id.block() == first.event.id.block());
+            rest.take(MAX_GROUP_COMMANDS).for_each(|event| ctx.events.note_seen(event.id));
+        }
         let commands: Vec<_> = group.drafts.iter().map(|(_, draft)| &draft.command).collect();
         let replies = Box::pin(ctx.ledger.propose_all(&commands)).await;
         let mut delay = None;

@@ -20,7 +20,7 @@ use eigenshift_aggregation::contract_parts;
 use eigenshift_chain::{Error, batch, revert};
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
-use eigenshift_types::logic::{BatchSettings, ProcessError, SubmissionDecision};
+use eigenshift_types::logic::{ProcessError, SubmissionDecision};
 use eigenshift_types::{Bytes, Certificate};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -37,10 +37,13 @@ use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::submit::intent_for;
 use crate::tasks::submit::submission::expires_soon;
 use crate::telemetry::counters::Counter;
-use plan::{Candidate, Limits, due_batches};
+use plan::{Candidate, Limits, awaits_sibling, due_batches};
 use round::{Round, RoundResult};
 use suspension::Suspension;
 
+/// How long an answer waits for the others of its block, if the manifest has no `wait`. With blocks of two seconds, their batch still
+/// reaches the next one.
+const SIBLING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
 /// A batch leaves at least this long before one of its answers would have to go alone.
@@ -157,6 +160,8 @@ struct Answer {
     call: AllowedCall,
     /// Monotonic time until which it waits for others.
     waits_until: Duration,
+    /// Whether it waits only for the answers of its own block.
+    is_by_block: bool,
     /// Dropping this makes the task's worker send the answer alone.
     sent: oneshot::Sender<()>,
 }
@@ -211,7 +216,16 @@ impl Batcher {
         }
     }
 
-    /// Records that one of this node's batches was mined and reverted.
+    /// Whether a task's answer has no other to wait for, so that it need not be offered.
+    pub fn is_lone(&self, task: &Task) -> bool {
+        let ctx = &self.outbox.ctx;
+        ctx.logic_of(&task.spec).is_some_and(|logic| logic.batches_by_block()) && {
+            let events = ctx.events.seen_in(task.spec.reference_block);
+            !ctx.ledger.read(|state| awaits_sibling(state, task, &events, |_| false))
+        }
+    }
+
+    /// Records that one of this node's batches was mined and reverted, and has left a question unanswered.
     pub fn note_revert(&self) {
         if self.suspension.lock().start(self.outbox.ctx.now()) {
             self.note_fallback(Fallback::Suspended);
@@ -221,7 +235,9 @@ impl Batcher {
     /// Offers a task's answer for a batch, and waits for the outcome. Cancelling the call withdraws an answer that still waits.
     pub async fn offer(self: &Arc<Self>, task: &Task) -> Batched {
         let ctx = &self.outbox.ctx;
-        let Some(settings) = ctx.logic_of(&task.spec).and_then(|logic| logic.batch()) else { return Batched::Alone };
+        let batching = ctx.logic_of(&task.spec).and_then(|logic| Some((logic.batch()?, logic.batches_by_block())));
+        let Some((settings, is_by_block)) = batching else { return Batched::Alone };
+        let wait = if is_by_block { SIBLING_TIMEOUT } else { settings.wait };
         if self.outbox.funds.is_over_fee_limit() {
             return Batched::Later;
         }
@@ -229,14 +245,15 @@ impl Batcher {
             return Batched::Alone;
         }
         let (sent, mut outcome) = oneshot::channel();
-        let prepared = async { Ok((self.span().await?, self.answer(task, settings, sent).await?)) };
-        let span = match prepared.await {
+        let prepared = async { Ok((self.span().await?, self.answer(task, wait, is_by_block, sent).await?)) };
+        let (span, waits_until) = match prepared.await {
             Ok((span, Some(answer))) => {
+                let waits_until = answer.waits_until;
                 self.waiting.lock().push(answer);
-                span
+                (span, waits_until)
             }
             Ok((_, None)) => return Batched::NotYet,
-            Err(Fallback::Failed(why)) if ctx.age(task.id()) < settings.wait.min(ctx.timeouts.final_call) => {
+            Err(Fallback::Failed(why)) if ctx.age(task.id()) < wait.min(ctx.timeouts.final_call) => {
                 tracing::debug!("the answer is not ready for a batch yet: {why}");
                 return Batched::Later;
             }
@@ -246,6 +263,8 @@ impl Batcher {
             }
         };
         loop {
+            let left = waits_until.saturating_sub(ctx.now());
+            let delay = if left.is_zero() { ctx.timeouts.tick } else { left.min(ctx.timeouts.tick) };
             let size = task.batch_size.min(ctx.setting(|settings| settings.max_open_tasks));
             for batch in self.take_due(Limits { size: size as usize, span }) {
                 ctx.spawn(Arc::clone(self).send(batch));
@@ -259,7 +278,7 @@ impl Batcher {
             {
                 return Batched::Alone;
             }
-            if let Some(outcome) = ctx.env.timeout(ctx.timeouts.tick, &mut outcome).await {
+            if let Some(outcome) = ctx.env.timeout(delay, &mut outcome).await {
                 return match outcome {
                     Ok(()) => Batched::Sent,
                     Err(_) if self.outbox.funds.is_over_fee_limit() => Batched::Later,
@@ -287,7 +306,8 @@ impl Batcher {
     async fn answer(
         &self,
         task: &Task,
-        settings: BatchSettings,
+        wait: Duration,
+        is_by_block: bool,
         sent: oneshot::Sender<()>,
     ) -> Result<Option<Answer>, Fallback> {
         let ctx = &self.outbox.ctx;
@@ -318,7 +338,7 @@ impl Batcher {
             })?);
         }
         let entry = BatchEntry { task: task.id(), digests };
-        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + settings.wait, sent }))
+        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + wait, is_by_block, sent }))
     }
 
     /// Removes the batches that must leave now from the waiting answers.
@@ -329,9 +349,13 @@ impl Batcher {
         ctx.ledger.read(|state| {
             let mut waiting = self.waiting.lock();
             waiting.retain(|answer| answer.is_current(state));
-            let is_due = |Answer { task, waits_until, .. }: &Answer| {
+            let has_arrived = |task: &Task| waiting.iter().any(|answer| answer.task.id() == task.id());
+            let is_block_complete =
+                |task: &Task| !awaits_sibling(state, task, &ctx.events.seen_in(task.spec.reference_block), has_arrived);
+            let is_due = |Answer { task, waits_until, is_by_block, .. }: &Answer| {
                 let expiry = state.settings.as_ref().map(|settings| ctx.expiry_of(task, settings.expiry));
                 now >= *waits_until
+                    || (*is_by_block && is_block_complete(task))
                     // This includes a node that shuts down.
                     || !state.is_healthy(ctx.identity.node)
                     || expiry.is_some_and(|expiry| expiry.is_half_over(task.spec.reference_block.number, ctx.age(task.id()), head.block.number))
@@ -343,6 +367,7 @@ impl Batcher {
                 digests: answer.entry.digests.len(),
                 calldata_bytes: answer.call.calldata().len(),
                 is_due: is_due(answer),
+                is_by_block: answer.is_by_block,
             });
             let due = due_batches(&candidates.collect::<Vec<_>>(), limits);
             let mut slots: Vec<Option<Answer>> = waiting.drain(..).map(Some).collect();

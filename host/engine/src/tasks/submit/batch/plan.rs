@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_ledger::queue::{Intake, QuestionId};
+use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{TaskIndex, TaskSpec};
 
 use crate::authority::batch::committee;
@@ -19,6 +21,8 @@ pub(super) struct Candidate<'a> {
     pub calldata_bytes: usize,
     /// Whether it must not wait any longer.
     pub is_due: bool,
+    /// Whether it shares a batch only with answers of its own block.
+    pub is_by_block: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -34,6 +38,26 @@ struct Draft {
     digests: usize,
     bytes: usize,
     must_leave: bool,
+    is_by_block: bool,
+}
+
+/// Whether a sibling's answer may still come. Siblings are the open tasks that could share a batch with `task` and have its block,
+/// and those of the block's known `events` that have no task yet.
+pub(super) fn awaits_sibling(
+    state: &State,
+    task: &Task,
+    events: &[QuestionId],
+    has_arrived: impl Fn(&Task) -> bool,
+) -> bool {
+    let is_sibling = |other: &Task| {
+        other.spec.index != task.spec.index
+            && other.spec.reference_block == task.spec.reference_block
+            && other.aggregator == task.aggregator
+            && committee(&other.spec) == committee(&task.spec)
+    };
+    let may_join = |other: &Task| other.phase == Phase::Open && other.batch_size > 1 && other.intents.is_empty();
+    state.live_tasks().any(|other| is_sibling(other) && may_join(other) && !has_arrived(other))
+        || events.iter().any(|id| state.intake(id) == Intake::New)
 }
 
 /// Returns the batches that must leave now, each as positions in `waiting`, ascending by reference block.
@@ -45,8 +69,13 @@ pub(super) fn due_batches(waiting: &[Candidate<'_>], limits: Limits) -> Vec<Vec<
     for (position, candidate) in sorted {
         let spec = candidate.spec;
         let bytes = candidate.calldata_bytes.saturating_add(CALL_OVERHEAD_BYTES);
-        let last = drafts.iter().rposition(|(first, _)| committee(first) == committee(spec));
-        let mut draft = (spec, Draft::default());
+        let is_by_block = candidate.is_by_block;
+        let last = drafts.iter().rposition(|(first, draft)| {
+            committee(first) == committee(spec)
+                && draft.is_by_block == is_by_block
+                && (!is_by_block || first.reference_block == spec.reference_block)
+        });
+        let mut draft = (spec, Draft { is_by_block, ..Draft::default() });
         if let Some((first, last)) = last.map(|last| drafts.remove(last)) {
             let fits = last.positions.len() < limits.size
                 && spec.reference_block.number - first.reference_block.number <= limits.span
@@ -90,8 +119,9 @@ pub(super) fn tasks_to_drop(
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_ledger::queue::Position;
     use eigenshift_testing::ledger::{Sim, block};
-    use eigenshift_types::B256;
+    use eigenshift_types::{B256, NodeId};
 
     use super::*;
 
@@ -104,7 +134,10 @@ mod tests {
     }
 
     fn candidates(specs: &[TaskSpec]) -> Vec<Candidate<'_>> {
-        specs.iter().map(|spec| Candidate { spec, digests: 1, calldata_bytes: 100, is_due: false }).collect()
+        specs
+            .iter()
+            .map(|spec| Candidate { spec, digests: 1, calldata_bytes: 100, is_due: false, is_by_block: false })
+            .collect()
     }
 
     #[test]
@@ -115,6 +148,59 @@ mod tests {
         assert_eq!(due_batches(&waiting, LIMITS), [[1, 2, 0]]);
         waiting[3].is_due = true;
         assert_eq!(due_batches(&waiting, LIMITS), [vec![1, 2, 0], vec![3, 4]]);
+    }
+
+    #[test]
+    fn a_batch_of_one_block_neither_takes_nor_hurries_the_answers_of_another() {
+        let specs = specs(&[5, 6, 5, 6]);
+        let mut waiting = candidates(&specs);
+        for candidate in &mut waiting {
+            candidate.is_by_block = true;
+        }
+        assert!(due_batches(&waiting, LIMITS).is_empty());
+        waiting[3].is_due = true;
+        assert_eq!(due_batches(&waiting, LIMITS), [[1, 3]]);
+    }
+
+    /// A ledger whose tasks 0 and 1 are siblings.
+    fn two_siblings() -> State {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        for index in [0, 1] {
+            let mut task = Task { batch_size: 16, ..state.tasks[&0].clone() };
+            task.spec.index = index;
+            state.tasks.insert(index, task);
+            state.unsettled.insert(index);
+        }
+        state
+    }
+
+    #[test]
+    fn an_answer_waits_only_for_open_tasks_of_its_block_that_can_join_its_batch() {
+        let awaits = |change: fn(&mut Task), has_arrived: bool| {
+            let mut state = two_siblings();
+            change(state.tasks.get_mut(&1).unwrap());
+            awaits_sibling(&state, &state.tasks[&0], &[], |_| has_arrived)
+        };
+        assert!(awaits(|_| {}, false));
+        assert!(!awaits(|_| {}, true));
+        assert!(!awaits(|other| other.spec.reference_block = block(99), false));
+        assert!(!awaits(|other| other.spec.set_digest = B256::ZERO, false));
+        assert!(!awaits(|other| other.aggregator = NodeId(99), false));
+        assert!(!awaits(|other| other.phase = Phase::Submitting, false));
+        assert!(!awaits(|other| other.batch_size = 0, false));
+    }
+
+    #[test]
+    fn an_answer_waits_for_an_event_of_its_block_until_the_ledger_has_a_record_of_it() {
+        let mut state = two_siblings();
+        let task = state.tasks[&0].clone();
+        let block = task.spec.reference_block;
+        let id = QuestionId { position: Position::start_of(block.number), block_hash: block.hash, tx: B256::ZERO };
+        assert!(awaits_sibling(&state, &task, &[id], |_| true));
+        state.queue.waiting.insert(id, Default::default());
+        assert!(!awaits_sibling(&state, &task, &[id], |_| true));
     }
 
     #[test]
