@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent};
-use eigenshift_env::sim::Dice;
+use eigenshift_env::sim::{Dice, Slowness};
 use eigenshift_ledger::command::Intents;
 use eigenshift_ledger::settings::Policy;
-use eigenshift_ledger::{Command, Task};
-use eigenshift_types::B256;
+use eigenshift_ledger::{Command, Phase, Task};
 use eigenshift_types::logic::BatchSettings;
+use eigenshift_types::{B256, TaskIndex};
 use futures::FutureExt;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, join};
 use tokio::time::{Instant, sleep};
 
 use crate::adversary::batches::{self, Batch, Forgery};
 use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, until};
 use crate::contract::{TaskAnswered, is_failed_call, logs};
 use crate::endpoint::Health;
-use crate::questions::{Answered, Asked, answerCall, askManyCall};
+use crate::questions::{Answered, Asked, STRAGGLER, answerCall, askManyCall};
 use crate::registry;
 use crate::replacements::REPLACED_ONCE;
 use crate::report::{fail, untested};
@@ -28,6 +28,9 @@ use crate::scenarios::wait_for;
 
 /// Scenarios and scripts whose names begin like this run with batches, even without `--batch`.
 pub const SCENARIO_PREFIX: &str = "batch-";
+/// These scenarios run with [`Attack::has_default_waits`], on links with the latency [`ONE_WAY`].
+const DEFAULT_WAITS_PREFIX: &str = "batch-default-";
+pub const ONE_WAY: Duration = Duration::from_millis(5);
 
 /// Covers the confirmations and the longest wait of a scenario. It ends well before a task's final attempt, which never joins a batch.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(35);
@@ -193,8 +196,34 @@ pub const CASES: &[Case] = &[
         play: |cluster| beyond_span(cluster).boxed_local(),
         expected: &[(1, 0), (2, 0)],
     },
+    Case {
+        name: "batch-copied",
+        rule: "a copied batch suspends nothing",
+        policy: Policy::Sticky,
+        settings: settings(3, 10),
+        play: |cluster| copied(cluster).boxed_local(),
+        expected: &[(3, 0); 2],
+    },
+    Case {
+        name: "batch-default-siblings",
+        rule: WAITS_FOR_SIBLINGS,
+        policy: Policy::AfterTask,
+        settings: settings(16, 10),
+        play: |cluster| siblings(cluster).boxed_local(),
+        expected: &[(1, 0), (1, 0), (3, 0), (3, 0), (16, 0)],
+    },
+    Case {
+        name: "batch-default-last-signer",
+        rule: WAITS_FOR_SIGNERS,
+        policy: Policy::Sticky,
+        settings: settings(16, 10),
+        play: |cluster| last_signer(cluster).boxed_local(),
+        expected: &[(1, 0), (1, 0), (2, 0)],
+    },
 ];
 
+const WAITS_FOR_SIBLINGS: &str = "an answer waits only for those of its block, and at most 500 ms";
+const WAITS_FOR_SIGNERS: &str = "an aggregator waits for the last signer only while it is up and has not signed";
 const STAYS: &str = "a waiting batch stays with its aggregator";
 const GOES_ALONE: &str = "an answer that misses its batch goes alone";
 const SURVIVES_BAD_REPLIES: &str = "one member cannot spoil a batch";
@@ -205,7 +234,12 @@ pub fn find(name: &str) -> Option<&'static Case> {
 
 impl Case {
     pub fn cluster(&self) -> Attack {
-        Attack::scripted(self.policy)
+        let attack = Attack::scripted(self.policy);
+        if self.name.starts_with(DEFAULT_WAITS_PREFIX) {
+            Attack { has_default_waits: true, capacity: 64, ..attack }
+        } else {
+            attack
+        }
     }
 
     /// Returns a summary.
@@ -404,4 +438,87 @@ async fn beyond_span(cluster: &Cluster) {
     ask(cluster, 1).await;
     sleep(BLOCK_INTERVAL * 10).await;
     ask(cluster, 2).await;
+}
+
+/// A third party gets a copy of a batch mined first, so that the original reverts.
+async fn copied(cluster: &Cluster) {
+    cluster.set_endpoints(Health::Copied);
+    ask(cluster, 3).await;
+    until_answered(cluster, "a copied batch answers its questions").await;
+    cluster.set_endpoints(Health::Healthy);
+    sleep(BLOCK_INTERVAL * 10).await;
+    let mut reverted = 0;
+    for operator in &cluster.operators {
+        reverted += operator.endpoint.bill().await.reverted;
+    }
+    if reverted == 0 {
+        untested("the original of a copied batch reverts");
+    }
+    ask(cluster, 3).await;
+}
+
+/// How a task has got its transaction, according to its aggregator's ledger.
+struct Timeline<'a> {
+    aggregator: &'a Operator,
+    signers: usize,
+    /// From its creation to its certificate.
+    certifying: Duration,
+    /// From its certificate to its intent.
+    waiting: Duration,
+}
+
+/// Asks `many` questions in one block, with numbers from `first` on, and waits for their answers. `index` is that of the first task.
+async fn timeline<'a>(cluster: &'a Cluster, rule: &str, index: TaskIndex, first: u64, many: u32) -> Timeline<'a> {
+    let find = |holds: fn(&Task) -> bool| {
+        cluster.operators.iter().find_map(|operator| {
+            let avs = operator.handle()?;
+            let task = avs.read(|state| state.tasks.get(&index).cloned())?;
+            (task.aggregator == avs.identity().node && holds(&task)).then(|| (operator, task, Instant::now()))
+        })
+    };
+    let watch = async {
+        let (aggregator, _, created) = wait_for("a task is created", || find(|_| true)).await;
+        let (_, task, certified) = wait_for("it is certified", || find(|task| !task.certificates.is_empty())).await;
+        let (_, _, sent) = wait_for("it has a transaction", || find(|task| task.phase != Phase::Open)).await;
+        let has_signed = |position: &usize| task.certificates.values().all(|known| known.signers.contains(*position));
+        let signers = (0..cluster.operators.len()).filter(has_signed).count();
+        Timeline { aggregator, signers, certifying: certified - created, waiting: sent - certified }
+    };
+    let ((), timeline) = join(send(cluster, askManyCall { first, many }.abi_encode()), watch).await;
+    until_answered(cluster, rule).await;
+    timeline
+}
+
+/// A lone question, a full batch, a partial one, and one with a straggler.
+async fn siblings(cluster: &Cluster) {
+    // A batch also takes a tick and a round of signatures.
+    for (index, first, many, milliseconds) in
+        [(0, 0, 1, 0..90), (1, 0, 16, 0..450), (17, 0, 3, 0..450), (20, STRAGGLER - 3, 4, 500..900)]
+    {
+        let waiting = timeline(cluster, WAITS_FOR_SIBLINGS, index, first, many).await.waiting;
+        if !milliseconds.contains(&waiting.as_millis()) {
+            fail(WAITS_FOR_SIBLINGS, format_args!("the first of {many} answers has waited for {waiting:?}"));
+        }
+    }
+}
+
+/// One member is slower than the others, and then down.
+async fn last_signer(cluster: &Cluster) {
+    let check = |what: &str, found: &Timeline<'_>, expected_signers: usize| {
+        let Timeline { signers, certifying, waiting, .. } = *found;
+        if signers != expected_signers || certifying.max(waiting) >= Duration::from_millis(250) {
+            fail(WAITS_FOR_SIGNERS, format_args!("{what}: {signers} signers after {certifying:?}, then {waiting:?}"));
+        }
+    };
+    let aggregator = timeline(cluster, WAITS_FOR_SIGNERS, 0, 0, 1).await.aggregator;
+    let Some(last) = bystanders(cluster, aggregator).pop() else { untested("a member neither leads nor aggregates") };
+    cluster.world.slow_down(last.number, Slowness { link: ONE_WAY * 6, ..Slowness::default() });
+    check("a slow member", &timeline(cluster, WAITS_FOR_SIGNERS, 1, 0, 1).await, 4);
+
+    let node = last.avs().identity().node;
+    cluster.world.pause(last.number, true);
+    let is_down = || aggregator.avs().read(|state| state.members.get(&node).is_some_and(|member| member.down));
+    wait_for("a paused member is marked as down", || is_down().then_some(())).await;
+    check("a member that is down", &timeline(cluster, WAITS_FOR_SIGNERS, 2, 0, 2).await, 3);
+    cluster.world.pause(last.number, false);
 }

@@ -151,7 +151,9 @@ async fn attack(options: &Options) -> String {
         _ if has_outages || case.is_some() || fee_case.is_some() => 4,
         _ => options.nodes.max(4),
     };
-    let world = World::rough(seed);
+    // These scenarios measure fractions of a second.
+    let is_timed = case.is_some_and(|case| case.cluster().has_default_waits);
+    let world = if is_timed { World::steady(batches::ONE_WAY) } else { World::rough(seed) };
     let truth = Truth::default();
     let dice = Dice::new(seed ^ 0xbad);
     let how = match options.script {

@@ -58,6 +58,8 @@ pub const INVALID: u64 = 1 << 61;
 pub const TRAPS: u64 = 1 << 62;
 /// The response cannot be signed while the service is [`Service::Stuck`].
 pub const STUCK: u64 = 1 << 63;
+/// The response to the question with this number takes three seconds. The numbers below it have no flag.
+pub const STRAGGLER: u64 = 1 << 56;
 
 /// The delay that the logic requests while the service is busy.
 const RETRY_DELAY: Duration = Duration::from_secs(70);
@@ -126,6 +128,7 @@ pub struct Answerer {
     pub digests: Digests,
     pub observes: bool,
     pub batch: Option<BatchSettings>,
+    pub batches_by_block: bool,
     /// Whether `is_answered` looks up answers only by task index.
     pub keys_by_task: bool,
     /// Whether the logic reads the contract at the task's reference block.
@@ -197,6 +200,9 @@ impl Callbacks for Answerer {
             self.is_answered(task, task.reference_block).await?;
         }
         self.fetch(&task.request)?;
+        if decode(&task.request)?.number == STRAGGLER {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
         self.payloads(task)
     }
 
@@ -228,6 +234,10 @@ impl Callbacks for Answerer {
 
     fn batch(&self) -> Option<BatchSettings> {
         self.batch
+    }
+
+    fn batches_by_block(&self) -> bool {
+        self.batches_by_block
     }
 
     fn source_chains(&self) -> &[Arc<SourceChain>] {

@@ -173,6 +173,21 @@ fn long_questions_of_a_source_chain_survive_halts_reorgs_and_a_malicious_leader(
 }
 
 #[test]
+fn the_questions_of_a_block_share_a_transaction_without_delaying_a_lone_one_or_awaiting_a_straggler() {
+    passes_with_ecdsa(&["--scenario", "batch-default-siblings"]);
+}
+
+#[test]
+fn an_aggregator_waits_for_a_slow_signer_but_not_for_one_that_is_down() {
+    passes("batch-default-last-signer");
+}
+
+#[test]
+fn a_copied_batch_suspends_nothing() {
+    passes_with_ecdsa(&["--scenario", "batch-copied"]);
+}
+
+#[test]
 fn answers_go_alone_when_members_refuse_their_batch() {
     passes_with_ecdsa(&["--scenario", "batch-refused"]);
 }

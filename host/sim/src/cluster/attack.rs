@@ -90,6 +90,8 @@ pub struct Attack {
     /// Whether the registry has operator tables. Only for ECDSA.
     pub has_tables: bool,
     pub max_voters: u32,
+    /// Whether `[batch]` has no `wait`, and `window` is `"auto"`.
+    pub has_default_waits: bool,
 }
 
 impl Attack {
@@ -122,6 +124,7 @@ impl Attack {
             waits_for_finality: false,
             has_tables: false,
             max_voters: 7,
+            has_default_waits: false,
         }
     }
 
@@ -161,6 +164,9 @@ impl Attack {
             confirmations: drawn.confirmations.filter(|_| !self.waits_for_finality),
             ..drawn
         };
+        if self.has_default_waits {
+            settings = settings.with_auto_window();
+        }
         if let Some(avs) = self.custom {
             avs.adjust(&mut settings);
         }

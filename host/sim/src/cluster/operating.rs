@@ -117,7 +117,7 @@ impl Cluster {
                 let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()), notes: None, tally: None });
                 Logic::NativeVersions { first: Arc::new(plugin), others }
             }
-            Some(Attack { style, observes, keys_by_task, reads_state, .. }) => {
+            Some(Attack { style, observes, keys_by_task, reads_state, has_default_waits, .. }) => {
                 let contract = self.service.service_manager;
                 let digests = Arc::clone(&self.digests);
                 Logic::Native(Arc::new(Answerer {
@@ -129,6 +129,7 @@ impl Cluster {
                     keys_by_task,
                     reads_state,
                     batch: self.batch,
+                    batches_by_block: has_default_waits,
                     service: Arc::clone(&self.web_service),
                     delays: Default::default(),
                     source: self.source.as_ref().map(|source| (Arc::clone(source), source.view(operator.number, env))),
