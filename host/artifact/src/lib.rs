@@ -4,14 +4,16 @@
 //! # Layout
 //! - this file: [`Artifact`], and the formats of the compilers.
 //! - `freshness`: compares an artifact with its Solidity sources. `schema`: the structs of a contract on `AvsBase`.
+//! - `constructor`: infers the arguments for the checker and the owner.
 //!
 //! # Guarantees
 //! - [`Artifact::read`] refuses an artifact whose sources have changed, or whose `avsSchemaHash` does not match its structs.
 //! - An artifact is untrusted: its size is bounded, and its names cannot end a comment or a string.
 //!
 //! # Not here
-//! Bindings (`eigenshift-devkit`), and a constructor's arguments.
+//! Bindings (`eigenshift-devkit`), and the encoding of a constructor's arguments.
 
+mod constructor;
 mod error;
 mod freshness;
 mod schema;
@@ -26,6 +28,7 @@ use alloy_primitives::{B256, Bytes, hex};
 use eigenshift_env::files::{file_error, read_text};
 use serde_json::{Value, json};
 
+pub use constructor::infer_arguments;
 pub use error::ArtifactError;
 use freshness::Provenance;
 pub use schema::{Schema, to_param};

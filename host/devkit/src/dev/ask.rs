@@ -15,33 +15,44 @@ use super::requests::Requests;
 use super::stage::Stage;
 use super::{DevArgs, awaited_task, awaits_batch};
 use crate::author::AuthorError;
-use crate::author::contract::{Contract, advance, sender};
+use crate::author::contract::{Contract, advance, sender, with_fee};
 use crate::author::tasks::{TaskResult, Tasks, TasksFileError};
 use crate::{Error, note};
 
 const STEP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the transactions that ask the questions in the file `path`, or `None` if it has none. `--payload` and
+#[derive(Clone)]
+pub struct Question {
+    request: TransactionRequest,
+    /// The fee is quoted each time, because the contract's terms may change.
+    pays_fee: bool,
+}
+
+/// Returns the questions in the file `path`, or `None` if it has none. `--payload` and
 /// `--stdin` give other arguments for the first question's function.
 pub fn questions(
     args: &DevArgs,
     path: &Path,
     tasks: &Tasks,
     contract: Option<&Arc<Contract>>,
-) -> Result<Option<Requests<TransactionRequest>>, Error> {
+) -> Result<Option<Requests<Question>>, Error> {
     let Some(first) = tasks.tasks.iter().find_map(|task| task.question.clone()) else { return Ok(None) };
     let invalid = |why: String| AuthorError::Tasks(file_error(path, why));
     let contract = contract.ok_or_else(|| invalid(TasksFileError::QuestionWithoutContract.to_string()))?;
     let shared = Arc::clone(contract);
-    let encode = move |text: &str| shared.ask_with(&first, text).map_err(Error::Question);
+    let pays_fee = contract.pays_fee(&first);
+    let encode = move |text: &str| {
+        shared.ask_with(&first, text).map(|request| Question { request, pays_fee }).map_err(Error::Question)
+    };
     if args.stdin {
         return Requests::stdin(encode).map(Some).map_err(Error::Stdin);
     }
     let mut requests = args.payloads.iter().map(String::as_str).map(encode).collect::<Result<Vec<_>, _>>()?;
     if requests.is_empty() {
         for task in tasks.tasks.iter().filter(|task| !matches!(task.expected, Some(TaskResult::Refused(_)))) {
-            let request = task.question.as_ref().map(|question| contract.ask(question)).transpose();
-            requests.extend(request.map_err(|why| invalid(format!("question {:?}: {why}", task.name)))?);
+            let Some(call) = &task.question else { continue };
+            let request = contract.ask(call).map_err(|why| invalid(format!("question {:?}: {why}", task.name)))?;
+            requests.push(Question { request, pays_fee: contract.pays_fee(call) });
         }
     }
     let every = args.every;
@@ -49,10 +60,10 @@ pub fn questions(
 }
 
 /// Asks sequentially. If `is_fatal`, fails at the first question that gets no task.
-pub async fn ask_all(stage: &Stage, mut questions: Requests<TransactionRequest>, is_fatal: bool) -> Result<(), Error> {
+pub async fn ask_all(stage: &Stage, mut questions: Requests<Question>, is_fatal: bool) -> Result<(), Error> {
     while let Some(question) = questions.next(&stage.cluster.env).await {
         let asked = match question {
-            Ok(question) => ask(stage, &question).await,
+            Ok(question) => ask(stage, question).await,
             Err(error) => Err(error),
         };
         match asked {
@@ -67,13 +78,15 @@ pub async fn ask_all(stage: &Stage, mut questions: Requests<TransactionRequest>,
 }
 
 /// Sends a question, and waits until its task has ended, is overdue or awaits a batch.
-async fn ask(stage: &Stage, question: &TransactionRequest) -> Result<(), Error> {
+async fn ask(stage: &Stage, question: Question) -> Result<(), Error> {
     let cluster = &stage.cluster;
     let node = stage.node()?;
     let known: Vec<TaskIndex> = node.read(|state| state.tasks.keys().copied().collect());
     let wallet = sender()?;
     let author = setup(cluster.chain.as_ref(), &cluster.env, &wallet);
-    let tx = author.run(question).await?.tx;
+    let Question { request, pays_fee } = question;
+    let request = if pays_fee { with_fee(&author, request).await } else { request };
+    let tx = author.run(&request).await?.tx;
     if node.status().state.is_some() {
         // The call has only emitted events, and the plugin's timer may be slow. Asking fails until a step is due.
         let has_new_task = || node.read(|state| state.tasks.keys().any(|index| !known.contains(index)));

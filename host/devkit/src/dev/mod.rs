@@ -82,8 +82,8 @@ pub struct DevArgs {
     #[arg(long, value_name = "FILE")]
     contract: Option<PathBuf>,
     /// Argument for the contract's constructor. Repeat the option for each argument, in order. `registry` stands for
-    /// the address of the operator registry. [default: `constructor` in contract.toml, or else the registry, if
-    /// the constructor takes one address]
+    /// the address of the operator registry. [default: `constructor` in contract.toml, or else the registry and the
+    /// deploying account, if the constructor takes only a checker and an owner]
     #[arg(long = "argument", value_name = "VALUE", allow_hyphen_values = true)]
     arguments: Vec<String>,
     /// The compiler's JSON of a contract for the source chain with the id CHAIN. It is deployed at ADDRESS. Repeat the

@@ -209,6 +209,8 @@ impl Stage {
         if let Target::Own(contract) = target {
             let mut names = names.launched(registry, service_manager);
             contract.set_up(Phase::After, embedded, env, &mut names).await?;
+            let senders: Vec<Address> = operators.iter().map(|operator| operator.wallet.address()).collect();
+            contract.list_senders(&owner, &senders).await?;
             contract.describe_setup(&names).iter().for_each(|line| note(line));
         }
         let mut settings = Settings::recommended(registry);

@@ -2,13 +2,10 @@
 
 use alloy_dyn_abi::{DynSolType, DynSolValue, Specifier};
 use alloy_json_abi::{JsonAbi, Param};
+use eigenshift_artifact::infer_arguments;
 use eigenshift_config::{ValueError, verify_checksums};
 use eigenshift_types::Address;
 use toml::Value;
-
-/// Parameters that need no argument, in lower case and without underscores.
-const CHECKER_NAMES: [&str; 4] = ["checker", "certificatechecker", "registry", "operatorregistry"];
-const OWNER_NAMES: [&str; 3] = ["owner", "initialowner", "firstowner"];
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ArgumentError {
@@ -31,18 +28,9 @@ pub(super) struct Words {
 
 pub(super) fn encode(abi: &JsonAbi, arguments: &[Value], words: Words) -> Result<Vec<u8>, ArgumentError> {
     let params = abi.constructor.as_ref().map(|constructor| constructor.inputs.as_slice()).unwrap_or_default();
-    let guessed: Vec<Value> = params.iter().filter_map(word_for).map(Value::from).collect();
+    let guessed: Vec<Value> = infer_arguments(abi, "checker", "owner").into_iter().flatten().map(Value::from).collect();
     let values = if arguments.is_empty() { guessed.as_slice() } else { arguments };
     Ok(words.tuple(params, values)?.abi_encode_params())
-}
-
-fn word_for(param: &Param) -> Option<&'static str> {
-    let name = param.name.replace('_', "").to_lowercase();
-    match param.ty.as_str() {
-        "address" if CHECKER_NAMES.contains(&name.as_str()) => Some("checker"),
-        "address" if OWNER_NAMES.contains(&name.as_str()) => Some("owner"),
-        _ => None,
-    }
 }
 
 impl Words {

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use alloy_json_abi::Param;
+use alloy_json_abi::JsonAbi;
+use eigenshift_artifact::infer_arguments;
 use eigenshift_env::files::{file_error, read_text};
 use eigenshift_types::Amount;
 use serde::Deserialize;
@@ -58,15 +59,24 @@ impl ContractFile {
         Ok(Some(Self { artifact: folder.join(&file.artifact), ..file }))
     }
 
+    /// Returns the default of `constructor`, if there is one. The account that deploys the contract owns it.
+    pub fn default_constructor(abi: &JsonAbi) -> Option<Vec<toml::Value>> {
+        let words = match abi.constructor.as_ref().map(|constructor| constructor.inputs.as_slice()) {
+            Some([only]) if only.ty == "address" => vec![CHECKER],
+            _ => infer_arguments(abi, CHECKER, "$sender")?,
+        };
+        Some(words.into_iter().map(toml::Value::from).collect())
+    }
+
     /// Returns the file of a new project, which finds `artifact` at `path`.
     pub fn text(path: &str, artifact: &Artifact) -> String {
         let mut text = format!(
             "# The compiled contract. `eigenshift plugin build` generates the bindings from it.\nartifact = {}\n",
             toml::Value::from(path)
         );
-        let inputs: Vec<&Param> = artifact.abi.constructor.iter().flat_map(|item| &item.inputs).collect();
-        if inputs.len() > 1 || inputs.iter().any(|input| input.ty != "address") {
-            let parameters: Vec<String> = inputs.into_iter().map(eigenshift_artifact::declaration).collect();
+        if Self::default_constructor(&artifact.abi).is_none() {
+            let inputs = artifact.abi.constructor.iter().flat_map(|item| &item.inputs);
+            let parameters: Vec<String> = inputs.map(eigenshift_artifact::declaration).collect();
             text += &format!(
                 "\n# TODO: `eigenshift plugin test` and `eigenshift dev` need the constructor's arguments:\n\
                  # ({})\n\

@@ -2,11 +2,13 @@
 //!
 //! - `arguments` encodes TOML values for its constructor and its functions.
 //! - `setup` deploys and calls other contracts before and after it, also for `localnet`.
+//! - `fees` pays for questions, and has the operators refunded.
 //! - `test_chain` deploys it for one question.
 //! - `diagnosis` finds out why it refuses an answer. `replay` does that for a contract on a real chain.
 
 mod arguments;
 pub(super) mod diagnosis;
+mod fees;
 pub(super) mod replay;
 mod setup;
 pub(super) mod test_chain;
@@ -28,6 +30,7 @@ use super::project::Project;
 use super::tasks::{DEFAULT_TIME, QuestionCall};
 use arguments::ArgumentError;
 pub use arguments::Names;
+pub use fees::with_fee;
 use setup::Entries;
 pub use setup::Phase;
 use test_chain::{AskError, TestChain};
@@ -224,7 +227,7 @@ impl Contract {
         self
     }
 
-    /// Returns the code and the encoded arguments. A constructor's only address defaults to the checker.
+    /// Returns the code and the encoded arguments.
     pub fn deployment(&self) -> Result<Deployment, AuthorError> {
         self.deployment_with(&self.names)
     }
@@ -233,11 +236,8 @@ impl Contract {
         let path = &self.artifact.path;
         let bytecode = self.artifact.bytecode().map_err(|error| invalid_artifact(path, &error))?;
         let inputs = constructor_inputs(self.abi());
-        let checker = [Value::from(CHECKER)];
-        let values = match inputs {
-            [only] if only.ty == "address" && self.constructor.is_empty() => checker.as_slice(),
-            _ => self.constructor.as_slice(),
-        };
+        let default = ContractFile::default_constructor(self.abi()).unwrap_or_default();
+        let values = if self.constructor.is_empty() { default.as_slice() } else { self.constructor.as_slice() };
         let encoded = if values.len() == inputs.len() {
             arguments::encode(inputs, values, names).map_err(CallDataError::Constructor)
         } else {
@@ -269,6 +269,13 @@ impl Contract {
         self.transaction(question, &self.names, |inputs| arguments::encode_text(inputs, text, &self.names))
     }
 
+    /// Whether a question needs [`with_fee`]: its function is payable, and it has no `value`.
+    pub fn pays_fee(&self, question: &QuestionCall) -> bool {
+        let abi = self.abi_of(question.to.as_deref().unwrap_or(CONTRACT));
+        let function = abi.and_then(|abi| find_function(abi, &question.call));
+        question.value.is_none() && function.is_ok_and(|function| function.state_mutability == StateMutability::Payable)
+    }
+
     fn transaction(
         &self,
         question: &QuestionCall,
@@ -279,13 +286,14 @@ impl Contract {
         let abi = self.abi_of(to)?;
         let address = names.get(to).ok_or_else(|| CallDataError::NotDeployed(to.to_owned()))?;
         let function = find_function(abi, &question.call)?;
-        if !question.value.is_zero() && function.state_mutability != StateMutability::Payable {
+        let value = question.value.unwrap_or_default();
+        if !value.is_zero() && function.state_mutability != StateMutability::Payable {
             return Err(CallDataError::NotPayable(question.call.clone()));
         }
         let encoded = encode(&function.inputs);
         let encoded = encoded.map_err(|why| CallDataError::Arguments { function: question.call.clone(), why })?;
         let data = [function.selector().to_vec(), encoded].concat();
-        Ok(TransactionRequest { value: question.value, ..TransactionRequest::call(address, data) })
+        Ok(TransactionRequest { value, ..TransactionRequest::call(address, data) })
     }
 
     /// Returns the names of the request's fields. Empty for a contract without the base.

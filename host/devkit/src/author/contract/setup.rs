@@ -88,7 +88,7 @@ impl Entry {
     fn request(&self, contract: &Contract, names: &Names) -> Result<TransactionRequest, EntryError> {
         let SetupTable { to, call, args, value, .. } = self.table.clone();
         if let Some(call) = call {
-            let call = QuestionCall { to, call, args, value: value.0 };
+            let call = QuestionCall { to, call, args, value: Some(value.0) };
             return Ok(contract.transaction(&call, names, |inputs| arguments::encode(inputs, &call.args, names))?);
         }
         let (_, artifact) = self.named.as_ref().ok_or(EntryError::NoAction)?;

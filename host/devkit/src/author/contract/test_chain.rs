@@ -25,7 +25,9 @@ use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::diagnosis::Simulator;
-use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, Names, Phase, SENDER, advance, sender};
+use super::{
+    CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, Names, Phase, SENDER, advance, sender, with_fee,
+};
 use crate::author::error::AuthorError;
 use crate::author::tasks::{QuestionCall, RecordedTask};
 
@@ -135,17 +137,23 @@ impl TestChain {
         time: u64,
         has_steps: bool,
     ) -> Result<(Self, Mined), AskError> {
-        let request = contract.ask(call)?;
+        let mut request = contract.ask(call)?;
         let (test, _) = Self::deploy(env, contract, time).await?;
         let chain = &test.chain;
         let wallet = sender()?;
         while chain.head().await?.block.number + 1 < QUESTION_BLOCK {
             chain.mine_now().await?;
         }
+        let author = setup(chain, env, &wallet);
+        if contract.pays_fee(call) {
+            request = with_fee(&author, request).await;
+        }
         let mut asked = test.send(&wallet, &request, 0).await.map_err(|error| ask_error(error, AskError::Question))?;
         if has_steps && request.data != advance().data {
             asked = test.send(&wallet, &advance(), 0).await.map_err(|error| ask_error(error, AskError::Advance))?;
         }
+        // Only now, because a transaction before the question would change its block's hash.
+        contract.list_senders(&author, &[test.operator()]).await?;
         // A certificate's reference block must be in the past.
         chain.mine_now().await?;
         Ok((test, asked))

@@ -1,11 +1,12 @@
 use alloy_primitives::U256;
 use alloy_sol_types::{SolCall, SolValue, sol};
+use eigenshift_chain::Chain;
 use eigenshift_env::Env;
 use eigenshift_testing::root;
 use serde_json::json;
 
 use super::diagnosis::diagnose;
-use super::test_chain::TestChain;
+use super::test_chain::{AskError, TestChain};
 use super::*;
 use crate::author::tasks::parse;
 
@@ -17,9 +18,11 @@ sol! {
         uint32 index; uint32 createdBlock; uint64 deadline; address consumer; uint32 callbackGas; bytes request;
     }
     function answer(Question question, bytes response, bytes proof);
+    function isRefundable(address sender);
 }
 
 const SQUARES: &str = "plugins/templates/squares/rust/contracts/out/Squares.json";
+const PAID: &str = "plugins/templates/paid/contracts/out/Squares.json";
 
 fn deployment(types: &[&str], given: &[&str]) -> Result<Deployment, AuthorError> {
     let inputs: Vec<_> = types.iter().map(|kind| json!({ "type": kind, "name": "" })).collect();
@@ -50,6 +53,44 @@ fn a_constructor_gets_arguments_of_its_types() {
         let message = deployment(types, given).unwrap_err().to_string();
         assert!(message.contains(why), "{message}");
     }
+}
+
+#[test]
+fn checker_and_owner_are_inferred_unless_arguments_are_given() {
+    let contract = Contract::read(&root().join(PAID)).unwrap();
+    assert!(!ContractFile::text("A.json", &contract.artifact).contains("TODO"));
+    assert_eq!(contract.deployment().unwrap().arguments, (CHECKER_ADDRESS, SENDER).abi_encode_params());
+    let owner = Address::repeat_byte(1);
+    let contract = contract.with_arguments(&["registry".to_owned(), owner.to_string()]);
+    assert_eq!(contract.deployment().unwrap().arguments, (CHECKER_ADDRESS, owner).abi_encode_params());
+}
+
+/// Asks the paid template, after these lines of `contract.toml`. Returns whether the operator is listed for refunds.
+async fn ask_paid(lines: &str, keys: &str) -> Result<bool, AskError> {
+    let folder = tempfile::tempdir().unwrap();
+    let text = format!("artifact = {:?}\n{lines}", root().join(PAID));
+    std::fs::write(folder.path().join("contract.toml"), text).unwrap();
+    let contract = Contract::from_file(folder.path(), ContractFile::read(folder.path()).unwrap().unwrap()).unwrap();
+    let (test, _) = TestChain::ask(&Env::real(), &contract, &question(keys), 5, false).await?;
+    let data = isRefundableCall { sender: test.operator() }.abi_encode();
+    let head = test.chain.head().await?.block.hash;
+    Ok(bool::abi_decode(&test.chain.call(CONTRACT_ADDRESS, data.into(), head).await?).unwrap())
+}
+
+#[tokio::test]
+async fn a_question_pays_the_fee_under_any_terms_unless_it_has_a_value() {
+    assert!(ask_paid("", "args = [12]").await.unwrap());
+    // The base fee makes up nearly all of this fee.
+    let terms = "[[after]]\ncall = 'setTerms'\nargs = [[1000000, 1, 0, 0, 0]]";
+    assert!(ask_paid(terms, "args = [12]").await.unwrap());
+    let refused = ask_paid("", "args = [12]\nvalue = '0 wei'").await.unwrap_err();
+    assert!(matches!(refused, AskError::Question(_)), "{refused}");
+}
+
+#[tokio::test]
+async fn a_contract_with_another_owner_is_asked_but_refunds_no_operator() {
+    let constructor = format!("constructor = ['$checker', '{}']", Address::repeat_byte(1));
+    assert!(!ask_paid(&constructor, "args = [12]").await.unwrap());
 }
 
 #[test]

@@ -18,8 +18,8 @@ pub struct QuestionCall {
     /// The function's name or signature.
     pub call: String,
     pub args: Vec<toml::Value>,
-    /// In wei.
-    pub value: U256,
+    /// In wei. `None` pays the contract's fee, if it demands one.
+    pub value: Option<U256>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -31,7 +31,7 @@ struct QuestionTable {
     #[serde(default)]
     args: Vec<toml::Value>,
     #[serde(default, with = "eigenshift_config::text")]
-    value: Amount,
+    value: Option<Amount>,
     time: Option<u64>,
     #[serde(default)]
     anchor: Vec<Anchor>,
@@ -75,7 +75,7 @@ impl TryFrom<QuestionTable> for RecordedQuestion {
             ..TaskTable::default()
         })?;
         let call = table.call.unwrap_or_else(|| "ask".to_owned());
-        let question = QuestionCall { to: table.to, call, args: table.args, value: table.value.0 };
+        let question = QuestionCall { to: table.to, call, args: table.args, value: table.value.map(|value| value.0) };
         Ok(Self(RecordedTask { question: Some(question), request_text: None, ..task }))
     }
 }
