@@ -18,7 +18,7 @@ use self::script::script;
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 13] = [
     "plugins/templates/incredible-squaring/rust/README.md",
     "plugins/templates/squares/README.md",
     "plugins/templates/incredible-squaring/typescript/README.md",
@@ -27,6 +27,7 @@ const PAGES: [&str; 12] = [
     "plugins/templates/median-weather/README.md",
     "plugins/templates/weather/README.md",
     "plugins/templates/scores/README.md",
+    "plugins/templates/paid/README.md",
     "plugins/points/README.md",
     "docs/teams/write-a-plugin.md",
     "docs/teams/existing-code.md",

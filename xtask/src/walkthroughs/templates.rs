@@ -7,7 +7,7 @@ use super::run_script_in;
 use crate::stages::run::Skipped;
 use crate::suite::Suite;
 
-pub(super) const TEMPLATES: [&str; 5] = ["plain", "onchain", "observe", "onchain,observe", "state"];
+pub(super) const TEMPLATES: [&str; 6] = ["paid", "plain", "onchain", "observe", "onchain,observe", "state"];
 
 /// Each language, with the command that runs the unit tests of a built project.
 const LANGUAGES: [(&str, &str); 4] = [
@@ -142,8 +142,8 @@ mod tests {
     fn a_filter_selects_by_language_template_or_both_and_refuses_unknown_words() {
         let labels =
             |filter: &str| select(filter).ok().map(|all| Vec::from_iter(all.into_iter().map(Combination::label)));
-        assert_eq!(labels(" ").map(|all| all.len()), Some(20));
-        assert_eq!(labels("go onchain").map(|all| all.len()), Some(8));
+        assert_eq!(labels(" ").map(|all| all.len()), Some(24));
+        assert_eq!(labels("go onchain").map(|all| all.len()), Some(9));
         assert_eq!(labels("js:onchain,observe"), Some(vec!["js:onchain,observe".to_owned()]));
         assert_eq!(labels("go golang"), None);
     }

@@ -82,6 +82,16 @@ fn a_project_is_created_atomically() {
 }
 
 #[test]
+fn the_default_template_stays_plain_and_points_to_the_recommended_one() {
+    let workspace = tempfile::tempdir().unwrap();
+    let plain = plugin(workspace.path(), &["new", "a", "--lang", "js"]);
+    assert!(plain.err.contains("--template paid") && !plain.out.contains("team init"), "{plain:#?}");
+    assert!(plain.code == Some(0) && !workspace.path().join("a/contract.toml").exists());
+    let paid = plugin(workspace.path(), &["new", "b", "--lang", "js", "--template", "paid"]);
+    assert!(paid.err.is_empty() && paid.out.contains("eigenshift team init"), "{paid:#?}");
+}
+
+#[test]
 fn a_build_names_the_missing_tool_and_how_to_get_it() {
     let workspace = tempfile::tempdir().unwrap();
     failed(&plugin(workspace.path(), &["build"]), "no-project");

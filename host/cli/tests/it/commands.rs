@@ -204,7 +204,7 @@ fn a_closed_output_pipe_ends_a_command_silently() {
         &["keys", "show", key][..],
         &["plugin", "inspect", "--help"],
         &["plugin", "inspect", plugin],
-        &["plugin", "new", "my-avs", "--lang", "python", "--path", project],
+        &["plugin", "new", "my-avs", "--lang", "python", "--template", "plain", "--path", project],
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);

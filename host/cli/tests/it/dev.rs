@@ -194,6 +194,21 @@ fn testing_the_template_prints_what_the_guide_shows() {
     assert_shown(TESTING_PAGE, "eigenshift dev", &run(&["dev", "--tasks", "1"]));
 }
 
+/// The template `paid` is the same project, so this covers it too.
+#[test]
+fn a_project_whose_contract_starts_to_charge_passes_test_and_dev_without_other_edits() {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    onchain(workspace.path());
+    let project = workspace.path().join("my-avs");
+    let paid = root().join("plugins/templates/paid/contracts");
+    std::fs::copy(paid.join("Squares.sol"), project.join("contracts/Squares.sol")).unwrap();
+    std::fs::copy(paid.join("out/Squares.json"), project.join("out/Squares.sol/Squares.json")).unwrap();
+    let run = |words: &[&str]| finish(&mut eigenshift(&project, words), TIMEOUT).success();
+    assert_shown(TESTING_PAGE, "plugin test", &run(&["plugin", "test"]));
+    assert_shown(TESTING_PAGE, "eigenshift dev", &run(&["dev", "--tasks", "1"]));
+}
+
 /// The part of a line after `label`, up to the next space or comma.
 fn after<'a>(said: &'a str, label: &str) -> &'a str {
     let (_, rest) = said.split_once(label).unwrap_or_else(|| panic!("no {label:?}\n{said}"));
@@ -248,14 +263,12 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_the_template_batches_the_questions_of_several_blocks_if_it_has_a_wait() {
+fn long_the_template_batches_questions_of_different_blocks_once_wait_is_uncommented() {
     let _alone = alone();
     let workspace = tempfile::tempdir().unwrap();
     onchain(workspace.path());
     let path = workspace.path().join("my-avs/avs.toml");
-    let manifest = std::fs::read_to_string(&path).unwrap().replace("# [batch]", "[batch]");
-    // Each of these questions has its own block.
-    std::fs::write(&path, manifest.replace("\n[batch]\n", "\n[batch]\nwait = \"10s\"\n")).unwrap();
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("# wait", "wait")).unwrap();
     let mut dev = Dev::start(workspace.path(), &["--payload", "12"]);
     dev.wait(0, "on chain in a batch of ");
 }

@@ -45,6 +45,7 @@ fn a_contract_gives_a_project_with_bindings_permissions_and_a_question() {
             assert!(read(&project.join("contract.toml")).contains("\"../compiled.json\""), "{case}");
             let manifest = Manifest::parse_new(&read(&project.join("avs.toml"))).unwrap();
             assert_eq!(manifest.observe.is_some(), template == "observe", "{case}");
+            assert_eq!(manifest.batch.is_some(), artifact == WITH_BASE, "{case}");
             let tasks: toml::Table = read(&project.join("tasks.toml")).parse().unwrap();
             if artifact == WITH_BASE {
                 assert_eq!(manifest.transactions.len(), 1, "{case}");

@@ -194,6 +194,12 @@ pub enum AuthorError {
         "the templates `plain` and `state` cannot be combined with another, nor `state` with --contract: remove one of them"
     )]
     PlainWithOthers,
+    /// `eigenshift plugin new` was given the template `paid` together with another template.
+    #[error(
+        "the template `paid` cannot be combined with another: give it alone. To charge for observations, give \
+         `--template onchain,observe`, and let the contract inherit `Fees`, as docs/teams/fees.md shows"
+    )]
+    PaidWithOthers,
     /// `eigenshift plugin test` was given more plugins than it can compare.
     #[error("there are {count} plugins: give at most {max}")]
     TooManyPlugins { count: usize, max: usize },
@@ -261,6 +267,7 @@ impl AuthorError {
             Self::Unexpected(_) => "unexpected-answers",
             Self::Versions(_) => "versions-differ",
             Self::PlainWithOthers
+            | Self::PaidWithOthers
             | Self::TooManyPlugins { .. }
             | Self::RecordNeedsOnePlugin
             | Self::MapNeedsTasks

@@ -20,8 +20,8 @@ pub struct NewArgs {
     /// Programming language.
     #[arg(long, value_enum, value_name = "LANGUAGE")]
     lang: Language,
-    /// What the project has besides the logic. `onchain,observe` combines these two.
-    #[arg(long, value_enum, value_name = "TEMPLATE", value_delimiter = ',', default_value = "plain")]
+    /// What the project has besides the logic. `paid` is recommended. `onchain,observe` combines these two. [default: plain]
+    #[arg(long, value_enum, value_name = "TEMPLATE", value_delimiter = ',')]
     template: Vec<Template>,
     /// Generate the project for your own contract, from the JSON file that Foundry or Hardhat compiled. Add
     /// `--template observe` if operators may see different values.
@@ -139,8 +139,10 @@ fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) ->
 /// Creates the project, and prints the next steps.
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
-    let recipe = Recipe::of(&args.template).filter(|recipe| args.contract.is_none() || !recipe.has(Template::State));
-    let recipe = recipe.ok_or(AuthorError::PlainWithOthers)?;
+    let templates: &[Template] = if args.template.is_empty() { &[Template::Plain] } else { &args.template };
+    let recipe = Recipe::of(templates).filter(|recipe| args.contract.is_none() || !recipe.has(Template::State));
+    let is_paid = templates.contains(&Template::Paid);
+    let recipe = recipe.ok_or(if is_paid { AuthorError::PaidWithOthers } else { AuthorError::PlainWithOthers })?;
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     let is_rust = args.lang == Language::Rust;
     let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
@@ -150,6 +152,11 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
         recipe.summary
     };
+    if args.template.is_empty() && args.contract.is_none() {
+        eprintln!(
+            "note: this project has no contract. For the recommended one, which charges for answers, add `--template paid`"
+        );
+    }
     println!("{} is {summary}; its README.md says how to change it", folder.display());
     if is_rust && ruint == Ruint::Compatible {
         crate::say(ruint::UNFIXED_NOTE);
@@ -160,6 +167,7 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         println!("  eigenshift plugin build           # build plugin.wasm, once the TODOs are done");
         println!("  eigenshift plugin test --record   # ask the questions in tasks.toml, and record the responses");
         println!("  eigenshift dev                    # run the plugin with three operators");
+        println!("  eigenshift team init              # prepare the launch on a chain");
         return Ok(());
     }
     if recipe.has_contract() {
@@ -173,6 +181,9 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     // The service of the template `observe` exists only in tasks.toml.
     let option = if recipe.has(Template::Observe) { "--recorded" } else { "" };
     println!("  eigenshift dev {option:<10} # run the plugin with three operators");
+    if recipe.has_contract() {
+        println!("  eigenshift team init      # prepare the launch on a chain");
+    }
     Ok(())
 }
 
@@ -214,6 +225,7 @@ mod tests {
     fn templates_combine_in_a_list_or_in_repeated_options() {
         for (options, has_contract, observes) in [
             ("", false, false),
+            ("--template paid", true, false),
             ("--template onchain,onchain", true, false),
             ("--template observe", false, true),
             ("--template onchain,observe", true, true),
@@ -235,6 +247,14 @@ mod tests {
             let error = create(&temp.path().join("project"), options).unwrap_err();
             assert!(matches!(error, AuthorError::PlainWithOthers), "{options}: {error}");
         }
+        assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn paid_with_observe_is_refused_with_the_way_to_charge_for_observations() {
+        let temp = tempfile::tempdir().unwrap();
+        let error = create(&temp.path().join("project"), "--template paid,observe").unwrap_err();
+        assert!(error.code() == "usage" && error.to_string().contains("--template onchain,observe"), "{error}");
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
     }
 

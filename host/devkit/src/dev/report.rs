@@ -19,16 +19,24 @@ use crate::{Error, note, say};
 /// If a task is open for longer than this, the report prints why, without waiting for it to end.
 const SLOW_TASK_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// Added for a task that awaits its batch. Whatever `[batch]` says, it waits for at most half of an attempt.
+/// Whatever `[batch]` says, a task waits for its batch for at most half of an attempt.
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(30);
 
 /// Maximum number of build names to remember. At the limit, all names are cleared, and old builds are shown as `a previous version`.
 const MAX_NAMES: usize = 64;
 
 pub struct Report {
-    /// The name, version and schema of each build, keyed by its bundle digest.
-    builds: Mutex<BTreeMap<B256, (String, Schema)>>,
+    /// Keyed by the bundle digest.
+    builds: Mutex<BTreeMap<B256, Build>>,
     printed: tokio::sync::Mutex<Printed>,
+}
+
+#[derive(Clone, Default)]
+struct Build {
+    /// With the version.
+    name: String,
+    schema: Schema,
+    batch_wait: Duration,
 }
 
 /// A line waiting to be printed.
@@ -68,9 +76,10 @@ struct Printed {
 
 impl Printed {
     /// Returns the tasks that have been open for too long. The wait for a batch does not count.
-    fn slow_tasks(&self, state: &State, now: Duration) -> Vec<TaskIndex> {
+    fn slow_tasks(&self, report: &Report, state: &State, now: Duration) -> Vec<TaskIndex> {
         let is_slow = |index: &TaskIndex, since: Duration| {
-            let wait = if state.tasks.get(index).is_some_and(awaits_batch) { MAX_BATCH_WAIT } else { Duration::ZERO };
+            let batched = state.tasks.get(index).filter(|task| awaits_batch(task));
+            let wait = batched.map_or(Duration::ZERO, |task| report.build(task.spec.bundle_digest).batch_wait);
             now.saturating_sub(since) >= SLOW_TASK_THRESHOLD + wait
         };
         let awaited = self.open.iter().filter(|(index, _)| !self.counted.contains(*index));
@@ -121,17 +130,21 @@ impl Report {
             builds.clear();
         }
         let name = format!("{} {}", plugin.manifest.name, plugin.manifest.version);
-        builds.insert(plugin.bundle.digest(), (name, plugin.schema.clone()));
+        let batch_wait = plugin.manifest.batch.and_then(|batch| batch.wait).unwrap_or_default().min(MAX_BATCH_WAIT);
+        builds.insert(plugin.bundle.digest(), Build { name, schema: plugin.schema.clone(), batch_wait });
     }
 
     fn name(&self, digest: B256) -> String {
-        let (name, _) = self.build(digest);
+        let name = self.build(digest).name;
         format!("{name} ({:.10})", digest.to_string())
     }
 
-    fn build(&self, digest: B256) -> (String, Schema) {
+    fn build(&self, digest: B256) -> Build {
         let builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
-        builds.get(&digest).cloned().unwrap_or_else(|| ("a previous version".to_owned(), Schema::default()))
+        builds
+            .get(&digest)
+            .cloned()
+            .unwrap_or_else(|| Build { name: "a previous version".to_owned(), ..Build::default() })
     }
 
     /// Prints events until `tasks` tasks have ended, or forever if it is `None`.
@@ -174,7 +187,7 @@ impl Report {
             }
             printed.lines.pop_front();
         }
-        let slow = node.read(|state| printed.slow_tasks(state, now));
+        let slow = node.read(|state| printed.slow_tasks(self, state, now));
         for task in slow {
             let reasons = missing_result_reasons(stage, node, task).await;
             printed.explain(task, reasons);
@@ -207,7 +220,7 @@ impl Report {
                 continue;
             }
             let since = *printed.open.entry(*index).or_insert(now);
-            let (_, schema) = self.build(task.spec.bundle_digest);
+            let schema = self.build(task.spec.bundle_digest).schema;
             let overdue = stage.overdue.borrow().get(&Subject::Task(*index)).copied();
             let (result, is_answered) = match (&task.phase, overdue) {
                 (Phase::Closed(outcome), _) if !is_open(state, task) => {
@@ -261,11 +274,10 @@ fn outcome_text(
 ) -> String {
     let on_chain = match outcome {
         Outcome::Done => String::new(),
-        Outcome::Finalized { tx, .. } if task.batch_size > 1 => match answers_in(state, *tx) {
-            0 | 1 => ", on chain alone".to_owned(),
+        Outcome::Finalized { tx, .. } => match answers_in(state, *tx) {
+            0 | 1 => ", on chain".to_owned(),
             answers => format!(", on chain in a batch of {answers}"),
         },
-        Outcome::Finalized { .. } => ", on chain".to_owned(),
         Outcome::Expired if task.certificates.len() >= task.spec.keys_expected as usize => {
             return "EXPIRED: the result was not on chain in time".to_owned();
         }

@@ -168,6 +168,8 @@ impl Rig {
         let mut manifest: toml::Table = std::fs::read_to_string(&self.squares.manifest).unwrap().parse().unwrap();
         // Only the test asks.
         manifest.remove("trigger");
+        // The test decides on batches.
+        manifest.remove("batch");
         write("avs.toml", &format!("{manifest}\n{batch}"));
         let component = &self.squares.component;
         for (number, Operator { node, key, rpc, node_settings, settings, .. }) in self.operators.iter().enumerate() {

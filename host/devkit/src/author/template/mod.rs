@@ -33,9 +33,11 @@ pub enum Language {
 /// What a new project has besides the logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Template {
+    /// Recommended: a contract that charges for questions and refunds the operators' gas, as a Foundry project with tests.
+    Paid,
     /// Nothing: you send the requests.
     Plain,
-    /// A contract that asks and keeps the answers, as a Foundry project with tests.
+    /// Like `paid`, but questions are free, so the operators pay for the answers.
     Onchain,
     /// Operators that see different values: each asks a service, and all sign the median.
     Observe,
@@ -49,6 +51,8 @@ pub struct Recipe {
     templates: &'static [Template],
     /// The folder in `plugins/templates`.
     folder: &'static str,
+    /// Another folder in `plugins/templates`, whose contract and README replace those of `folder`.
+    overlay: Option<&'static str>,
     /// The plugin's name. It is replaced throughout the sources, so it must not be an ordinary word.
     plugin: &'static str,
     /// The name of the plugin's type in Rust. Projects call it `Plugin`, so that every project name works.
@@ -64,10 +68,11 @@ macro_rules! repository_file {
     };
 }
 
-static RECIPES: [Recipe; 5] = [
+static RECIPES: [Recipe; 6] = [
     Recipe {
         templates: &[Template::Plain],
         folder: "incredible-squaring",
+        overlay: None,
         plugin: "incredible-squaring",
         rust_type: Some("IncredibleSquaring"),
         summary: "a plugin that squares numbers",
@@ -75,6 +80,7 @@ static RECIPES: [Recipe; 5] = [
     Recipe {
         templates: &[Template::Onchain],
         folder: "squares",
+        overlay: None,
         plugin: "squares-avs",
         rust_type: None,
         summary: "a contract that asks for squares, and the plugin that answers",
@@ -82,6 +88,7 @@ static RECIPES: [Recipe; 5] = [
     Recipe {
         templates: &[Template::Observe],
         folder: "median-weather",
+        overlay: None,
         plugin: "median-weather",
         rust_type: None,
         summary: "a plugin whose operators agree on the median of their temperatures",
@@ -89,6 +96,7 @@ static RECIPES: [Recipe; 5] = [
     Recipe {
         templates: &[Template::Onchain, Template::Observe],
         folder: "weather",
+        overlay: None,
         plugin: "onchain-weather",
         rust_type: None,
         summary: "a contract that asks for temperatures, and the plugin that answers with the operators' median",
@@ -96,14 +104,23 @@ static RECIPES: [Recipe; 5] = [
     Recipe {
         templates: &[Template::State],
         folder: "scores",
+        overlay: None,
         plugin: "shared-scores",
         rust_type: None,
         summary: "a contract that awards points, and the plugin that keeps everybody's score in a shared map",
     },
+    Recipe {
+        templates: &[Template::Paid],
+        folder: "squares",
+        overlay: Some("paid"),
+        plugin: "squares-avs",
+        rust_type: None,
+        summary: "a contract that charges for squares, and the plugin that answers",
+    },
 ];
 
 impl Recipe {
-    /// Returns the recipe with exactly these templates, in any order. There is none for `plain` or `state` with another template.
+    /// Returns the recipe with exactly these templates, in any order. Only `onchain` and `observe` combine.
     pub fn of(templates: &[Template]) -> Option<&'static Self> {
         RECIPES.iter().find(|recipe| recipe.is_within(templates) && templates.iter().all(|given| recipe.has(*given)))
     }
@@ -113,7 +130,7 @@ impl Recipe {
     }
 
     pub fn has_contract(&self) -> bool {
-        self.has(Template::Onchain) || self.has(Template::State)
+        self.has(Template::Paid) || self.has(Template::Onchain) || self.has(Template::State)
     }
 
     fn is_within(&self, templates: &[Template]) -> bool {
@@ -223,6 +240,9 @@ pub fn project(language: Language, recipe: &Recipe, name: &str, ruint: Ruint) ->
     let mut sources = recipe.sources(Language::Rust);
     sources.retain(|(path, _)| is_shared(path));
     sources.extend(recipe.sources(language));
+    if let Some(overlay) = recipe.overlay {
+        sources.extend(embedded::folder(&format!("plugins/templates/{overlay}")));
+    }
     let mut files = assemble(language, recipe, sources, name, ruint);
     foundry::complete(&mut files);
     files.add("README.md", &readme(language, recipe).replace("my-avs", name));
@@ -302,7 +322,7 @@ fn add_licences(files: &mut Files, folder: &str) {
 
 fn readme(language: Language, recipe: &Recipe) -> String {
     let mut files = recipe.sources(language);
-    files.extend(embedded::folder(&format!("plugins/templates/{}", recipe.folder)));
+    files.extend(embedded::folder(&format!("plugins/templates/{}", recipe.overlay.unwrap_or(recipe.folder))));
     let (_, text) = files.into_iter().find(|(path, _)| *path == "README.md").unwrap_or_default();
     // A README that all languages share shows its commands for Rust.
     let option = language.to_possible_value().map(|value| format!("--lang {}", value.get_name())).unwrap_or_default();

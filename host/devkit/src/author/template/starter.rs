@@ -6,6 +6,13 @@ use crate::author::ruint::Ruint;
 
 const NUMBERING: &str = "numbering = \"contract\"  # tasks that the cluster numbers never take a question's index\n";
 
+const BATCH: &str = "\
+# Questions of one block share a transaction, which saves most of their gas. A lone question does not wait.
+[batch]
+size = 16               # maximum number of answers in a transaction
+
+";
+
 const OBSERVE: &str = "
 [observe]
 max-bytes = 1024        # maximum size of one operator's observation
@@ -47,6 +54,7 @@ impl Starter<'_> {
     fn manifest(&self, name: &str) -> String {
         let observe = if self.observes { OBSERVE } else { "" };
         let numbering = if self.artifact.has_base() { NUMBERING } else { "" };
+        let batch = if self.artifact.has_base() { BATCH } else { "" };
         let permissions = self.artifact.permissions();
         format!(
             r#"name = "{name}"
@@ -62,7 +70,7 @@ world = "0.1"
 [limits]
 fuel = 2_000_000_000
 
-{permissions}"#
+{batch}{permissions}"#
         )
     }
 }

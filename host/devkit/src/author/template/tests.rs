@@ -6,7 +6,7 @@ use super::*;
 
 type Project = BTreeMap<String, String>;
 
-/// Returns a project for each of the 16 combinations.
+/// Returns a project for each language and recipe.
 fn all(name: &str) -> Vec<(Language, &'static Recipe, Project)> {
     let mut all = Vec::new();
     for &language in Language::value_variants() {
@@ -110,13 +110,24 @@ fn a_template_s_first_build_finds_a_fresh_artifact_and_current_bindings() {
 }
 
 #[test]
-fn a_project_with_a_contract_takes_batches_once_their_table_is_uncommented() {
-    for (language, recipe, files) in all("a").into_iter().filter(|(_, recipe, _)| recipe.has(Template::Onchain)) {
-        let case = format!("{language:?} {}", recipe.plugin);
-        assert_eq!(Manifest::parse(&files["avs.toml"]).unwrap().batch, None, "{case}");
-        let (before, table) = files["avs.toml"].split_once("# [batch]").unwrap();
-        let manifest = Manifest::parse(&format!("{before}[batch]{}", table.replace("\n# ", "\n"))).unwrap();
-        assert_eq!(manifest.batch.map(|batch| batch.size), Some(16), "{case}");
+fn a_contract_that_asks_questions_gets_its_answers_in_batches() {
+    for (language, recipe, files) in all("a") {
+        let size = Manifest::parse(&files["avs.toml"]).unwrap().batch.map(|batch| batch.size);
+        let asks = recipe.has(Template::Onchain) || recipe.has(Template::Paid);
+        assert_eq!(size, asks.then_some(16), "{language:?} {:?}", recipe.templates);
+    }
+}
+
+#[test]
+fn paid_differs_from_onchain_only_in_its_contract_and_its_readme() {
+    for &language in Language::value_variants() {
+        let [paid, free] = [Template::Paid, Template::Onchain]
+            .map(|template| Project::from_iter(project(language, Recipe::of(&[template]).unwrap(), "a", Ruint::Fixed)));
+        assert!(paid.keys().eq(free.keys()), "{language:?}");
+        let differing: Vec<&String> = paid.keys().filter(|path| paid[*path] != free[*path]).collect();
+        let own =
+            ["README.md", "contracts/Squares.sol", "contracts/test/Squares.t.sol", "out/Squares.sol/Squares.json"];
+        assert_eq!(differing, own, "{language:?}");
     }
 }
 
