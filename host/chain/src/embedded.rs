@@ -132,6 +132,8 @@ impl From<DevChainError> for Error {
 fn rpc_message(error: DevChainError) -> String {
     match Error::from(error) {
         Error::Refused { message, .. } => message,
+        // Clients recognize this error by geth's words.
+        used @ Error::NonceUsed { .. } => format!("nonce too low: {used}"),
         other => other.to_string(),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use alloy::consensus;
+use alloy::consensus::{self, Transaction};
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256, keccak256};
 use eigenshift_env::{Clock, Env};
 use eigenshift_types::chain::{Header, LogFilter, Receipt, TransactionRequest};
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::accounts::{Accounts, View};
 use crate::blocks::{Block, Blocks};
 use crate::evm::{self, BASE_FEE, CALL_GAS, Fork, Purpose, Rules, TRANSACTION_GAS};
+use crate::filters::Filters;
 use crate::pool::{Pool, VerifiedTransaction};
 use crate::{Error, GasProfile, Landmarks, Options, RefusalReason};
 
@@ -58,9 +59,10 @@ pub struct Blockchain {
     clock: Arc<dyn Clock>,
     /// Monotonic time at block 0. `start_time` is the timestamp of block 0.
     started: Duration,
-    blocks: Blocks,
+    pub(crate) blocks: Blocks,
     accounts: Accounts,
-    pool: Pool,
+    pub(crate) pool: Pool,
+    pub(crate) filters: Filters,
     /// The base fee of future blocks.
     next_base_fee: u64,
     /// The base fee of the newest block. Handles read it without waiting for the chain's thread.
@@ -104,6 +106,7 @@ impl Blockchain {
             blocks: Blocks::new(header, genesis),
             accounts,
             pool: Pool::default(),
+            filters: Filters::default(),
             next_base_fee: BASE_FEE,
             head_base_fee: Arc::new(AtomicU64::new(BASE_FEE)),
             automine: false,
@@ -129,10 +132,6 @@ impl Blockchain {
 
     pub(crate) fn chain_id(&self) -> u64 {
         self.chain_id
-    }
-
-    pub(crate) fn blocks(&self) -> &Blocks {
-        &self.blocks
     }
 
     pub(crate) fn next_base_fee(&self) -> u64 {
@@ -296,14 +295,14 @@ impl Blockchain {
             return Ok(());
         }
         let from = verified.from;
-        let nonce = verified.body.nonce;
+        let nonce = verified.body.nonce();
         let next = self.nonce(from);
         if nonce < next {
             return Err(Error::NonceUsed { from, nonce });
         }
-        let gas = U256::from(verified.body.gas_limit).saturating_mul(U256::from(verified.body.max_fee_per_gas));
+        let gas = U256::from(verified.body.gas_limit()).saturating_mul(U256::from(verified.body.max_fee_per_gas()));
         let balance = self.accounts.balance(from, self.blocks.head.block.number);
-        if balance < gas.saturating_add(verified.body.value) {
+        if balance < gas.saturating_add(verified.body.value()) {
             return Err(RefusalReason::InsufficientFunds.into());
         }
         self.pool.add(verified, next)?;

@@ -40,6 +40,8 @@ pub enum Error {
 }
 
 /// Why the chain refuses a transaction or a read, without revert data. Reported with the code [`SERVER_ERROR`].
+///
+/// Clients such as ethers and viem recognize a reason by the words of geth, so keep those at the start of a message.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RefusalReason {
@@ -47,7 +49,7 @@ pub enum RefusalReason {
     Oversized,
     #[error("the bytes are not a signed transaction: {0}")]
     Encoding(Eip2718Error),
-    #[error("only EIP-1559 transactions (type 2) are accepted")]
+    #[error("transaction type not supported: send a legacy, EIP-2930 or EIP-1559 transaction")]
     TransactionType,
     #[error("signed for chain {found}, this is chain {expected}")]
     WrongChain { expected: u64, found: u64 },
@@ -57,13 +59,13 @@ pub enum RefusalReason {
     Signature,
     #[error("the gas limit is above {max}, the cap of a transaction (EIP-7825)")]
     GasLimit { max: u64 },
-    #[error("max_fee_per_gas is below the priority fee")]
+    #[error("max priority fee per gas higher than max fee per gas")]
     FeeTooLow,
     #[error("insufficient funds for gas and value")]
     InsufficientFunds,
-    #[error("the nonce is more than {max} ahead of the account's", max = MAX_NONCE_GAP)]
+    #[error("nonce too high: it is more than {max} ahead of the account's", max = MAX_NONCE_GAP)]
     NonceGap,
-    #[error("both fees of a replacement must be at least 10 % higher")]
+    #[error("replacement transaction underpriced: both fees must be at least 10 % higher")]
     ReplacementUnderpriced,
     /// The EVM rejected the transaction before executing it.
     #[error("{0}")]

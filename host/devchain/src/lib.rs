@@ -18,7 +18,8 @@
 //! - The roots in a block's header are plain hashes, not roots of Merkle tries.
 //! - The base fee changes only when [`Blockchain::set_base_fee`] is called.
 //! - Under Amsterdam, state gas and other gas share one limit per block.
-//! - A reorg happens only when [`Blockchain::reorganise`] is called.
+//! - A reorg happens only when [`Blockchain::reorganise`] is called, and JSON-RPC filters do not report it.
+//! - Transactions with blobs (EIP-4844) or authorizations (EIP-7702) are refused.
 //! - The chain ends with the process.
 
 mod accounts;
@@ -26,6 +27,7 @@ mod blockchain;
 mod blocks;
 mod error;
 mod evm;
+mod filters;
 mod pool;
 mod profile;
 mod rpc;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use alloy::consensus::TxEnvelope;
 use alloy::consensus::transaction::Transaction;
-use alloy::consensus::{TxEip1559, TxEnvelope};
 use alloy::eips::eip2718::Decodable2718;
-use alloy_primitives::{Address, B256, Signature};
+use alloy_primitives::{Address, B256};
 use revm::context::TxEnv;
 
 use crate::{Error, Fork, RefusalReason};
@@ -23,8 +23,7 @@ pub(crate) const MAX_NONCE_GAP: u64 = 64;
 pub(crate) struct VerifiedTransaction {
     pub(crate) hash: B256,
     pub(crate) from: Address,
-    pub(crate) body: TxEip1559,
-    pub(crate) signature: Signature,
+    pub(crate) body: TxEnvelope,
     /// Sequence number of the transaction, in order of arrival.
     arrival: u64,
 }
@@ -35,29 +34,29 @@ impl VerifiedTransaction {
         if raw.len() > MAX_TRANSACTION_BYTES {
             return Err(RefusalReason::Oversized);
         }
-        let envelope = TxEnvelope::decode_2718_exact(raw).map_err(RefusalReason::Encoding)?;
-        let TxEnvelope::Eip1559(signed) = envelope else {
+        let body = TxEnvelope::decode_2718_exact(raw).map_err(RefusalReason::Encoding)?;
+        if !(body.is_legacy() || body.is_eip2930() || body.is_eip1559()) {
             return Err(RefusalReason::TransactionType);
-        };
-        let body = signed.tx();
-        if body.chain_id != chain_id {
-            return Err(RefusalReason::WrongChain { expected: chain_id, found: body.chain_id });
+        }
+        // A legacy transaction may name no chain, like those that deploy well-known contracts such as Multicall3.
+        if let Some(found) = body.chain_id().filter(|found| *found != chain_id) {
+            return Err(RefusalReason::WrongChain { expected: chain_id, found });
         }
         // With a high s the same transaction would have a second hash (EIP-2).
-        if signed.signature().normalize_s().is_some() {
+        if body.signature().normalize_s().is_some() {
             return Err(RefusalReason::HighS);
         }
-        let from = signed
+        let from = body
             .signature()
-            .recover_address_from_prehash(&signed.signature_hash())
+            .recover_address_from_prehash(&body.signature_hash())
             .map_err(|_| RefusalReason::Signature)?;
-        if body.gas_limit > fork.transaction_gas() {
+        if body.gas_limit() > fork.transaction_gas() {
             return Err(RefusalReason::GasLimit { max: fork.transaction_gas() });
         }
-        if body.max_priority_fee_per_gas > body.max_fee_per_gas {
+        if body.priority_fee_or_price() > body.max_fee_per_gas() {
             return Err(RefusalReason::FeeTooLow);
         }
-        Ok(Self { hash: *signed.hash(), from, body: body.clone(), signature: *signed.signature(), arrival: 0 })
+        Ok(Self { hash: *body.tx_hash(), from, body, arrival: 0 })
     }
 
     /// Returns the effective gas price in wei.
@@ -67,16 +66,17 @@ impl VerifiedTransaction {
 
     pub(crate) fn to_env(&self) -> TxEnv {
         TxEnv::builder()
+            .tx_type(Some(self.body.tx_type() as u8))
             .caller(self.from)
-            .kind(self.body.to)
-            .data(self.body.input.clone())
-            .value(self.body.value)
-            .gas_limit(self.body.gas_limit)
-            .max_fee_per_gas(self.body.max_fee_per_gas)
-            .gas_priority_fee(Some(self.body.max_priority_fee_per_gas))
-            .nonce(self.body.nonce)
+            .kind(self.body.kind())
+            .data(self.body.input().clone())
+            .value(self.body.value())
+            .gas_limit(self.body.gas_limit())
+            .max_fee_per_gas(self.body.max_fee_per_gas())
+            .gas_priority_fee(self.body.max_priority_fee_per_gas())
+            .nonce(self.body.nonce())
             .chain_id(self.body.chain_id())
-            .access_list(self.body.access_list.clone())
+            .access_list(self.body.access_list().cloned().unwrap_or_default())
             .build_fill()
     }
 }
@@ -93,7 +93,7 @@ impl Pool {
     /// Adds a transaction. To replace a pending one with the same nonce, it must raise both fees by at least 10 %. `account_nonce` is the
     /// sender's next nonce.
     pub(crate) fn add(&mut self, mut transaction: VerifiedTransaction, account_nonce: u64) -> Result<(), Error> {
-        let nonce = transaction.body.nonce;
+        let nonce = transaction.body.nonce();
         if nonce > account_nonce.saturating_add(MAX_NONCE_GAP) {
             return Err(RefusalReason::NonceGap.into());
         }
@@ -122,6 +122,10 @@ impl Pool {
         nonce
     }
 
+    pub(crate) fn find(&self, hash: B256) -> Option<&VerifiedTransaction> {
+        self.senders.values().flat_map(BTreeMap::values).find(|transaction| transaction.hash == hash)
+    }
+
     pub(crate) fn evict(&mut self, account: Address) {
         self.pending -= self.senders.remove(&account).map_or(0, |evicted| evicted.len());
     }
@@ -136,8 +140,8 @@ impl Pool {
     ) -> Option<VerifiedTransaction> {
         let candidate = |(from, pending): (&Address, &BTreeMap<u64, VerifiedTransaction>)| {
             let first = pending.get(&account_nonce(*from))?;
-            let fits = first.body.gas_limit <= gas && first.body.max_fee_per_gas >= u128::from(base_fee);
-            fits.then_some((first.arrival, *from, first.body.nonce))
+            let fits = first.body.gas_limit() <= gas && first.body.max_fee_per_gas() >= u128::from(base_fee);
+            fits.then_some((first.arrival, *from, first.body.nonce()))
         };
         let (_, from, nonce) = self.senders.iter().filter_map(candidate).min()?;
         let pending = self.senders.get_mut(&from)?;
@@ -150,8 +154,8 @@ impl Pool {
     }
 }
 
-fn replaces(new: &TxEip1559, old: &TxEip1559) -> bool {
+fn replaces(new: &TxEnvelope, old: &TxEnvelope) -> bool {
     let enough = |new: u128, old: u128| new > old && new >= old.saturating_add(old.div_ceil(10));
-    enough(new.max_fee_per_gas, old.max_fee_per_gas)
-        && enough(new.max_priority_fee_per_gas, old.max_priority_fee_per_gas)
+    enough(new.max_fee_per_gas(), old.max_fee_per_gas())
+        && enough(new.priority_fee_or_price(), old.priority_fee_or_price())
 }

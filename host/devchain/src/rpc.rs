@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use alloy::consensus::{Eip658Value, ReceiptEnvelope, ReceiptWithBloom, Sealed, Signed, TxEnvelope};
+use alloy::consensus::transaction::Recovered;
+use alloy::consensus::{Eip658Value, ReceiptEnvelope, ReceiptWithBloom, Sealed, Transaction};
 use alloy::eips::{BlockId, BlockNumberOrTag};
 use alloy::network::primitives::BlockTransactions;
 use alloy::rpc::types as rpc;
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use crate::blockchain::{Blockchain, MAX_LOGS};
 use crate::blocks::Block;
 use crate::evm::CALL_GAS;
+use crate::filters::{Change, MAX_FILTER_TERMS, selects};
 use crate::pool::VerifiedTransaction;
 use crate::{DevChain, Error, SERVER_ERROR, TIP};
 
@@ -161,16 +163,22 @@ fn log(log: &EventLog, block: &Block) -> rpc::Log {
     }
 }
 
-fn transaction(transaction: &VerifiedTransaction, position: usize, block: &Block) -> rpc::Transaction {
-    let signed = Signed::new_unchecked(transaction.body.clone(), transaction.signature, transaction.hash);
+/// Converts a transaction to its JSON-RPC form. `mined` is its block and its index there, unless it is pending.
+fn transaction(transaction: &VerifiedTransaction, mined: Option<(&Block, usize)>) -> rpc::Transaction {
+    let block = mined.map(|(block, _)| block);
     rpc::Transaction {
-        inner: alloy::consensus::transaction::Recovered::new_unchecked(TxEnvelope::Eip1559(signed), transaction.from),
-        block_hash: Some(block.header.block.hash),
-        block_number: Some(block.header.block.number),
-        transaction_index: Some(position as u64),
-        effective_gas_price: Some(transaction.price(block.sealed.base_fee_per_gas)),
-        block_timestamp: Some(block.header.timestamp),
+        inner: Recovered::new_unchecked(transaction.body.clone(), transaction.from),
+        block_hash: block.map(|block| block.header.block.hash),
+        block_number: block.map(|block| block.header.block.number),
+        transaction_index: mined.map(|(_, position)| position as u64),
+        effective_gas_price: Some(transaction.price(block.and_then(|block| block.sealed.base_fee_per_gas))),
+        block_timestamp: block.map(|block| block.header.timestamp),
     }
+}
+
+/// After this error of geth, viem installs its filter again.
+fn filter_not_found() -> Failure {
+    Failure::new(SERVER_ERROR, "filter not found")
 }
 
 impl Blockchain {
@@ -180,9 +188,10 @@ impl Blockchain {
             "web3_clientVersion" => value(concat!("eigenshift/", env!("CARGO_PKG_VERSION"))),
             "net_version" => value(self.chain_id().to_string()),
             "eth_chainId" => quantity(self.chain_id()),
+            "net_listening" => value(true),
             "eth_syncing" => value(false),
             "eth_accounts" => value([(); 0]),
-            "eth_blockNumber" => quantity(self.blocks().head.block.number),
+            "eth_blockNumber" => quantity(self.blocks.head.block.number),
             "eth_gasPrice" => value(U256::from(u128::from(self.next_base_fee()) + TIP)),
             "eth_maxPriorityFeePerGas" => value(U256::from(TIP)),
             "eth_feeHistory" => self.fee_history(params),
@@ -207,8 +216,9 @@ impl Blockchain {
             }
             "eth_sendRawTransaction" => self.receive_raw(parameter(params, 0)?),
             "eth_getTransactionByHash" => {
-                let found = self.find(parameter(params, 0)?);
-                value(found.map(|(block, position, found)| transaction(found, position, block)))
+                let hash: B256 = parameter(params, 0)?;
+                let mined = self.find(hash).map(|(block, position, found)| transaction(found, Some((block, position))));
+                value(mined.or_else(|| self.pool.find(hash).map(|pending| transaction(pending, None))))
             }
             "eth_getTransactionReceipt" => value(self.full_receipt(parameter(params, 0)?)),
             "eth_getBlockReceipts" => value(self.block(params, 0).ok().map(|block| self.block_receipts(block))),
@@ -216,17 +226,45 @@ impl Blockchain {
                 let full_transactions: Option<bool> = parameter(params, 1)?;
                 value(self.block(params, 0).ok().map(|block| full_block(block, full_transactions.unwrap_or(false))))
             }
+            "eth_getBlockTransactionCountByNumber" | "eth_getBlockTransactionCountByHash" => {
+                value(self.block(params, 0).ok().map(|block| U64::from(block.transactions.len())))
+            }
             "eth_getLogs" => self.eth_get_logs(&parameter(params, 0)?),
-            _ => Err(Failure::new(-32601, format!("this chain has no method {method:.64}"))),
+            "eth_newFilter" => self.new_filter(Some(parameter(params, 0)?)),
+            "eth_newBlockFilter" => self.new_filter(None),
+            "eth_getFilterChanges" => self.filter_changes(parameter(params, 0)?),
+            "eth_getFilterLogs" => {
+                let found = self.filters.find(parameter(params, 0)?, &self.blocks);
+                let filter = found.and_then(|found| found.logs.clone()).ok_or_else(filter_not_found)?;
+                self.eth_get_logs(&filter)
+            }
+            "eth_uninstallFilter" => value(self.filters.remove(parameter(params, 0)?, &self.blocks).is_some()),
+            // ethers falls back to other methods only after these words of geth.
+            _ => Err(Failure::new(-32601, format!("the method {method:.64} does not exist/is not available"))),
         }
+    }
+
+    fn new_filter(&mut self, logs: Option<rpc::Filter>) -> RpcResult {
+        let too_large =
+            || Failure::new(-32602, format!("a filter has at most {MAX_FILTER_TERMS} addresses and topics"));
+        value(self.filters.install(logs, &self.blocks).ok_or_else(too_large)?)
+    }
+
+    fn filter_changes(&mut self, id: U256) -> RpcResult {
+        let filter = self.filters.find(id, &self.blocks).ok_or_else(filter_not_found)?;
+        let changes = filter.poll(&self.blocks).into_iter().map(|change| match change {
+            Change::Block(block) => value(block.header.block.hash),
+            Change::Log(block, found) => value(log(found, block)),
+        });
+        changes.collect::<Result<_, _>>().map(Value::Array)
     }
 
     /// Finds the block that a parameter identifies by number, hash or tag. Defaults to the latest block.
     fn block(&self, params: &[Value], at: usize) -> Result<&Block, Failure> {
         let wanted = parameter::<Option<BlockId>>(params, at)?.unwrap_or_default();
         let found = match wanted {
-            BlockId::Hash(hash) => self.blocks().by_hash(hash.block_hash),
-            BlockId::Number(tag) => self.blocks().by_number(self.number(tag)),
+            BlockId::Hash(hash) => self.blocks.by_hash(hash.block_hash),
+            BlockId::Number(tag) => self.blocks.by_number(self.number(tag)),
         };
         found.ok_or_else(|| Failure::new(SERVER_ERROR, "the block does not exist yet, or has been pruned"))
     }
@@ -234,8 +272,8 @@ impl Blockchain {
     fn number(&self, tag: BlockNumberOrTag) -> u64 {
         match tag {
             BlockNumberOrTag::Number(number) => number,
-            BlockNumberOrTag::Earliest => self.blocks().first(),
-            BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => self.blocks().head.block.number,
+            BlockNumberOrTag::Earliest => self.blocks.first(),
+            BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => self.blocks.head.block.number,
             BlockNumberOrTag::Safe | BlockNumberOrTag::Finalized => {
                 self.finalized().map_or(0, |header| header.block.number)
             }
@@ -273,7 +311,7 @@ impl Blockchain {
 
     /// Finds a mined transaction, with its block and its index in the block.
     fn find(&self, tx: B256) -> Option<(&Block, usize, &VerifiedTransaction)> {
-        let block = self.blocks().by_hash(self.receipt(tx)?.block.hash)?;
+        let block = self.blocks.by_hash(self.receipt(tx)?.block.hash)?;
         let found = block.transactions.iter().enumerate().find(|(_, transaction)| transaction.hash == tx);
         found.map(|(position, transaction)| (block, position, transaction))
     }
@@ -293,7 +331,10 @@ impl Blockchain {
             logs,
         };
         Some(rpc::TransactionReceipt {
-            inner: ReceiptEnvelope::Eip1559(ReceiptWithBloom { receipt: inner, logs_bloom }),
+            inner: ReceiptEnvelope::from_typed(
+                transaction.body.tx_type(),
+                ReceiptWithBloom { receipt: inner, logs_bloom },
+            ),
             transaction_hash: tx,
             transaction_index: Some(position as u64),
             block_hash: Some(receipt.block.hash),
@@ -303,7 +344,7 @@ impl Blockchain {
             blob_gas_used: None,
             blob_gas_price: None,
             from: transaction.from,
-            to: transaction.body.to.to().copied(),
+            to: transaction.body.to(),
             contract_address: receipt.contract,
         })
     }
@@ -322,10 +363,10 @@ impl Blockchain {
                 (self.number(from_block.unwrap_or_default()), self.number(to_block.unwrap_or_default()))
             }
         };
-        let last = last.min(self.blocks().head.block.number);
-        let blocks = (first.max(self.blocks().first())..=last).filter_map(|number| self.blocks().by_number(number));
+        let last = last.min(self.blocks.head.block.number);
+        let blocks = (first.max(self.blocks.first())..=last).filter_map(|number| self.blocks.by_number(number));
         let found = blocks.flat_map(|block| block.logs.iter().map(move |log| (block, log)));
-        let found = found.filter(|(_, log)| filter.matches_address(log.address) && filter.matches_topics(&log.topics));
+        let found = found.filter(|(_, log)| selects(filter, log));
         let max = if first == last { usize::MAX } else { MAX_LOGS };
         let logs: Vec<rpc::Log> = found.take(max.saturating_add(1)).map(|(block, found)| log(found, block)).collect();
         if logs.len() > max {
@@ -338,12 +379,12 @@ impl Blockchain {
         let wanted: U64 = parameter(params, 0)?;
         let newest = self.block(params, 1)?.header.block.number;
         let percentiles: Option<Vec<f64>> = parameter(params, 2)?;
-        let count = wanted.to::<u64>().clamp(1, MAX_FEE_HISTORY).min(newest - self.blocks().first() + 1);
-        let blocks = (newest + 1 - count..=newest).filter_map(|number| self.blocks().by_number(number));
+        let count = wanted.to::<u64>().clamp(1, MAX_FEE_HISTORY).min(newest - self.blocks.first() + 1);
+        let blocks = (newest + 1 - count..=newest).filter_map(|number| self.blocks.by_number(number));
         let used = blocks.map(|block| block.sealed.gas_used as f64 / block.sealed.gas_limit as f64).collect();
         let reward = percentiles.map(|percentiles| vec![vec![TIP; percentiles.len().min(100)]; count as usize]);
         let base_fee = |number: u64| {
-            let mined = self.blocks().by_number(number).and_then(|block| block.sealed.base_fee_per_gas);
+            let mined = self.blocks.by_number(number).and_then(|block| block.sealed.base_fee_per_gas);
             u128::from(mined.unwrap_or(self.next_base_fee()))
         };
         value(rpc::FeeHistory {
@@ -362,7 +403,9 @@ fn full_block(block: &Block, full_transactions: bool) -> rpc::Block {
     let transactions = block.transactions.iter();
     let transactions = if full_transactions {
         let transactions = transactions.enumerate();
-        BlockTransactions::Full(transactions.map(|(position, found)| transaction(found, position, block)).collect())
+        BlockTransactions::Full(
+            transactions.map(|(position, found)| transaction(found, Some((block, position)))).collect(),
+        )
     } else {
         BlockTransactions::Hashes(transactions.map(|transaction| transaction.hash).collect())
     };

@@ -9,6 +9,7 @@
 
 mod anvil;
 mod batches;
+mod clients;
 mod connections;
 mod ecdsa;
 mod eigenlayer;

@@ -28,6 +28,9 @@ pub const PORT: u16 = 8545;
 /// A transaction has up to 128 KiB, which is twice that size in hexadecimal.
 const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
+/// The chain refuses a larger batch.
+const MAX_BATCH: usize = 100;
+
 /// Any origin is allowed: this chain holds only test funds.
 const CORS_HEADERS: [(http::HeaderName, &str); 2] =
     [(ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (ACCESS_CONTROL_ALLOW_HEADERS, "*")];
@@ -47,6 +50,26 @@ struct Request {
 }
 
 impl Endpoint {
+    /// Splits a batch, because ethers puts requests that advance the time into one with any others.
+    async fn reply(&self, request: &[u8]) -> Value {
+        let batch: Vec<Value> = serde_json::from_slice(request).unwrap_or_default();
+        if !(1..=MAX_BATCH).contains(&batch.len()) || !batch.iter().all(Value::is_object) {
+            return self.reply_whole(request).await;
+        }
+        let mut replies = Vec::with_capacity(batch.len());
+        for request in batch {
+            replies.push(self.reply_whole(request.to_string().as_bytes()).await);
+        }
+        Value::Array(replies)
+    }
+
+    async fn reply_whole(&self, request: &[u8]) -> Value {
+        match self.advance_time(request).await {
+            Some(reply) => reply,
+            None => self.chain.answer(request).await,
+        }
+    }
+
     /// Serves the two methods with which tools advance the time of anvil and Hardhat. Returns `None` for other requests.
     async fn advance_time(&self, request: &[u8]) -> Option<Value> {
         let clock = self.clock.as_ref()?;
@@ -74,11 +97,7 @@ impl Endpoint {
 }
 
 async fn answer(State(endpoint): State<Endpoint>, request: Bytes) -> impl IntoResponse {
-    let reply = match endpoint.advance_time(&request).await {
-        Some(reply) => reply,
-        None => endpoint.chain.answer(&request).await,
-    };
-    (CORS_HEADERS, Json(reply))
+    (CORS_HEADERS, Json(endpoint.reply(&request).await))
 }
 
 /// Listens on `port`, or on a free one if that is taken. Serves until the process exits. Clients can advance `clock`.
@@ -132,5 +151,20 @@ mod tests {
             assert_eq!((reply["result"].as_u64(), reply["error"].is_null()), (total, total.is_some()), "{request}");
         }
         assert!(endpoint.chain.head().await.unwrap().timestamp >= start + 86_416);
+    }
+
+    #[tokio::test]
+    async fn time_advances_inside_a_batch_and_filters_outlive_the_step() {
+        let clock = Arc::new(DevClock::new(Env::real().clock));
+        let env = Env { clock: clock.clone(), ..Env::real() };
+        let endpoint = Endpoint { chain: embedded_chain(&env, Vec::new()).unwrap(), clock: Some(clock) };
+        let filter = endpoint.reply(br#"{"id": 1, "method": "eth_newBlockFilter"}"#).await;
+        let batch = json!([
+            { "id": 2, "method": "evm_increaseTime", "params": [86_400] },
+            { "id": 3, "method": "eth_getFilterChanges", "params": [filter["result"]] },
+        ]);
+        let replies = endpoint.reply(batch.to_string().as_bytes()).await;
+        assert_eq!(replies[0]["result"], 86_400, "{replies}");
+        assert!(replies[1]["result"][0].is_string(), "{replies}");
     }
 }
