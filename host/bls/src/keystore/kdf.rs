@@ -120,9 +120,17 @@ impl DerivedKeys {
 
 /// Normalises a password as EIP-2335 specifies: NFKD, without control characters (C0, C1 and Delete), in UTF-8.
 pub(super) fn normalised(password: &str) -> Zeroizing<String> {
-    let characters = || password.nfkd().filter(|character| !character.is_control());
+    collect_password(password.nfkd().filter(|character| !character.is_control()))
+}
+
+/// Normalises a password as ethers does: NFKC.
+pub(super) fn composed(password: &str) -> Zeroizing<String> {
+    collect_password(password.nfkc())
+}
+
+fn collect_password(characters: impl Iterator<Item = char> + Clone) -> Zeroizing<String> {
     // Reserves the exact size first. A buffer that grows would leave copies of the password in memory.
-    let mut text = Zeroizing::new(String::with_capacity(characters().map(char::len_utf8).sum()));
-    text.extend(characters());
+    let mut text = Zeroizing::new(String::with_capacity(characters.clone().map(char::len_utf8).sum()));
+    text.extend(characters);
     text
 }

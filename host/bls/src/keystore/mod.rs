@@ -8,7 +8,7 @@
 //! |---|---|---|---|---|
 //! | [`Eip2335`](Format::Eip2335) | staking tools (EIP-2335, BLS12-381); Layr-Labs/rust-bls-bn254 (BN254) | NFKD, no control characters | SHA-256 | `pubkey`, hexadecimal |
 //! | [`Eip2335WithCurve`](Format::Eip2335WithCurve) | Layr-Labs/crypto-libs and hourglass (field `curveType`), Layr-Labs/bn254-keystore-go and cerberus (field `curve`, version 0) | the same | the same | `pubkey`, hexadecimal: over BN254 the uncompressed G2 key, or a compressed key as gnark writes it |
-//! | [`Web3`](Format::Web3) | eigensdk-go, eigenlayer-cli (field `pubKey`), hourglass before EIP-2335 (field `publicKey`) | its UTF-8 bytes | Keccak-256 | `E([x,y])` with the G1 key in decimal, or hexadecimal as above |
+//! | [`Web3`](Format::Web3) | eigensdk-go, eigenlayer-cli (field `pubKey`), hourglass before EIP-2335 (field `publicKey`) | its UTF-8 bytes; if those fail, NFKC, as ethers writes | Keccak-256 | `E([x,y])` with the G1 key in decimal, or hexadecimal as above |
 //!
 //! The keys of Ethereum accounts are in files of the `Web3` layout, without a BLS public key: [`AccountKeystore`].
 //!
@@ -27,8 +27,8 @@
 //! whether there is a seal or not.
 //!
 //! # Guarantees
-//! - No file causes a panic, takes much more than 512 MiB of memory or much more than ten seconds. The parameters of
-//!   the key derivation are checked before it starts.
+//! - No file causes a panic, takes much more than 512 MiB of memory or much more than ten seconds for each form of the
+//!   password. The parameters of the key derivation are checked before it starts.
 //! - Passwords, derived keys and secrets are zeroised. This does not cover the memory that scrypt frees.
 //!
 //! # Not here
@@ -123,7 +123,13 @@ impl EncryptedSecret {
     }
 
     fn decrypt(&self, format: Format, password: &str, sealed: bool) -> Result<Zeroizing<[u8; 32]>, KeystoreError> {
-        let derived = format.derive(self.kdf, password, &self.salt)?;
+        let mut derived = format.derive(self.kdf, password, &self.salt)?;
+        if format == Format::Web3 && format.checksum(&derived, &self.ciphertext) != self.checksum {
+            let composed = kdf::composed(password);
+            if composed.as_str() != password {
+                derived = format.derive(self.kdf, &composed, &self.salt)?;
+            }
+        }
         if format.checksum(&derived, &self.ciphertext) != self.checksum {
             return Err(KeystoreError::WrongPassword { sealed });
         }

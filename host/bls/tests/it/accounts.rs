@@ -111,6 +111,67 @@ fn ethers() -> Value {
     })
 }
 
+/// NFKC changes each of its four words.
+const UNNORMALISED: &str = "n\u{ba} \u{b5} \u{ff21} e\u{301}";
+
+/// Written by ethers 6.17 with the password [`UNNORMALISED`], for the first account of anvil's mnemonic.
+fn ethers_with_mnemonic() -> Value {
+    json!({
+        "address": "f39fd6e51aad88f6f4ce6ab8827279cfffb92266",
+        "id": "60de08c4-0ce2-4261-8283-777475571aba",
+        "version": 3,
+        "Crypto": {
+            "cipher": "aes-128-ctr",
+            "cipherparams": {
+                "iv": "7a3b183a2a05bb77bb68620b4dd616fa"
+            },
+            "ciphertext": "6b7ee1f32d4be979e2883ca21d66b4406e6669062bd87733f687a4113fb7d53a",
+            "kdf": "scrypt",
+            "kdfparams": {
+                "salt": "8ad545c1a3f98a4c11e7aaef85ffbcbea35f23da406d93164adb459bc5c194f8",
+                "n": 16,
+                "dklen": 32,
+                "p": 1,
+                "r": 8
+            },
+            "mac": "6a635f68306797255cbf27fd389836e91f1fc609bb1451de358758bf9f1a5a50"
+        },
+        "x-ethers": {
+            "client": "ethers/6.17.0",
+            "gethFilename": "UTC--2027-01-04T14-10-34.0Z--f39fd6e51aad88f6f4ce6ab8827279cfffb92266",
+            "path": "m/44'/60'/0'/0/0",
+            "locale": "en",
+            "mnemonicCounter": "ac7934235e8694b81b7d4b659ff0f501",
+            "mnemonicCiphertext": "e9a10f99dc7d96c3f36ef1afec72e02d",
+            "version": "0.1"
+        }
+    })
+}
+
+/// Written by ox, the library of viem, which does not normalise the password.
+fn ox() -> Value {
+    json!({
+        "crypto": {
+            "cipher": "aes-128-ctr",
+            "ciphertext": "292213e5b4bb427be7f76de4a7842b619769d0ced70d8d161acf5caee80fbdcf",
+            "cipherparams": {
+                "iv": "e7b1bb0447f18ab6c8cc1d1fdccd924c"
+            },
+            "kdf": "scrypt",
+            "kdfparams": {
+                "dklen": 32,
+                "n": 16,
+                "p": 8,
+                "r": 1,
+                "salt": "51b4767a8a46c99824053a72005b260b77d446ba3866bc0e6f79764d88d8d28f"
+            },
+            "mac": "9e5240b23ba6e897ffca11ad902852971d9a2dad397fd7c54cc5fbdd61d362e0"
+        },
+        "id": "3848307b-8393-4ccb-b15b-fdcd12e3ddf0",
+        "version": 3
+    })
+}
+
 /// Written by eth-account 0.14, the library of web3.py. Its salt has 16 bytes, and its address capital letters.
 fn web3py() -> Value {
     json!({
@@ -174,6 +235,13 @@ fn files_of_geth_foundry_ethers_web3py_nethereum_and_eigenlayer_open() {
         (capital, "testpassword", None, of_pbkdf2),
         (scrypt(), "testpassword", None, of_pbkdf2),
         (ethers(), "ethers-password", Some(OTHERS), &"46".repeat(32)),
+        (
+            ethers_with_mnemonic(),
+            UNNORMALISED,
+            Some(address!("0xf39fd6e51aad88f6f4ce6ab8827279cfffb92266")),
+            "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80",
+        ),
+        (ox(), "n\u{ba}", None, &"46".repeat(32)),
         (web3py(), "web3-password", Some(OTHERS), &"46".repeat(32)),
         (
             nethereum(),
@@ -188,6 +256,16 @@ fn files_of_geth_foundry_ethers_web3py_nethereum_and_eigenlayer_open() {
         let wrong = keystore.decrypt("another").unwrap_err();
         assert_eq!(wrong, KeystoreError::WrongPassword { sealed: false });
     }
+}
+
+#[test]
+fn a_bls_key_in_geths_format_opens_with_a_password_that_its_writer_normalised() {
+    let key = SecretKey::from_bytes(Curve::Bn254, &[3; 32]).unwrap();
+    let file = new_key_file(&key, "no \u{3bc} A \u{e9}", CHEAP, |bytes| bytes.fill(9)).unwrap();
+    let keystore = Keystore::parse(file.as_bytes()).unwrap();
+    assert_eq!(*keystore.open(UNNORMALISED, Curve::Bn254).unwrap().to_bytes(), *key.to_bytes());
+    let wrong = keystore.decrypt("n\u{ba}", Curve::Bn254).unwrap_err();
+    assert_eq!(wrong, KeystoreError::WrongPassword { sealed: true });
 }
 
 #[test]

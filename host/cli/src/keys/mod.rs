@@ -40,7 +40,7 @@ pub enum KeysCommand {
         from: Option<PathBuf>,
     },
     /// Show what is in a key file: the type, the address or the public key, and whether it is encrypted. Never shows the
-    /// secret.
+    /// secret. With --password-file, also checks that the password opens an encrypted file.
     Show {
         /// The key file.
         file: PathBuf,
@@ -239,12 +239,19 @@ fn show(path: &Path, password: &PasswordArgs) -> Result<(), KeyError> {
             return Ok(());
         }
     };
+    // The variable does not count: it may be set for another key.
+    let checks_password = password.password_file.is_some();
     let (key_type, public) = match AccountKeystore::parse(&json) {
-        Ok(AccountKeystore { address: Some(address), .. }) => (KeyType::Ecdsa, format!("address  {address}")),
-        // Foundry leaves the address out.
+        Ok(AccountKeystore { address: Some(address), .. }) if !checks_password => {
+            (KeyType::Ecdsa, format!("address  {address}"))
+        }
+        // Without a password file, this is a file of Foundry or viem, which leave the address out.
         Ok(_) => (KeyType::Ecdsa, format_address(&account(path, password.source())?)),
         Err(KeystoreError::NotAccount) => {
             let file = Keystore::parse(&json).map_err(|error| keystore_error(path, error))?;
+            if checks_password {
+                keys::bls(path, file.curve, password.source())?;
+            }
             (file.curve.into(), format_public_key(file.public_key.as_deref().unwrap_or("not in the file")))
         }
         Err(error) => return Err(keystore_error(path, error)),

@@ -62,6 +62,23 @@ fn a_new_key_is_encrypted_and_private_and_replaces_no_file() {
 }
 
 #[test]
+fn show_checks_a_password_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    std::fs::write(folder.join("right"), "correct horse\n").unwrap();
+    std::fs::write(folder.join("wrong"), "another\n").unwrap();
+    let account = Wallet::from_hex(SECRET).unwrap().to_key_file("correct horse", CHEAP, &Env::real());
+    let secret = SecretKey::from_bytes(Curve::Bn254, &[3; 32]).unwrap();
+    for file in [account, new_key_file(&secret, "correct horse", CHEAP, |bytes| bytes.fill(9))] {
+        std::fs::write(folder.join("key.json"), file.unwrap()).unwrap();
+        let shown = keys(folder, "show key.json --password-file right").success();
+        assert!(shown.contains(&keys(folder, "show key.json").success()), "{shown}");
+        let refused = keys(folder, "show key.json --password-file wrong").refused();
+        assert!(refused.contains("wrong-password"), "{refused}");
+    }
+}
+
+#[test]
 fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environment() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
