@@ -63,8 +63,8 @@ fn staticcheck(workspace: &Workspace) -> Result<PathBuf> {
 fn check(workspace: &Workspace, module: &Path, staticcheck: &Path) -> Result<()> {
     let native = |program: &Path| command(workspace, program, module);
     let go = Path::new("go");
-    let unformatted = workspace::run_quietly(native(Path::new("gofmt")).args(["-l", "."]), "gofmt")?;
-    ensure!(unformatted.is_empty(), "run `gofmt -w .`; these files are not formatted:\n{unformatted}");
+    let unformatted = workspace::run_quietly(native(Path::new("gofmt")).args(["-s", "-l", "."]), "gofmt")?;
+    ensure!(unformatted.is_empty(), "run `gofmt -s -w .`; these files are not formatted:\n{unformatted}");
     workspace::run(native(go).args(["vet", "./..."]), "go vet")?;
     workspace::run(native(staticcheck).arg("./..."), "staticcheck")?;
     workspace::run_quietly(native(go).args(["test", "./..."]), "go test").map(drop)

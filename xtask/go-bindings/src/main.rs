@@ -166,7 +166,7 @@ fn place(name: &str, source: &str, owner: &str) -> Result<Option<(PathBuf, Strin
 }
 
 fn gofmt(source: &str) -> Result<String> {
-    let child = Command::new("gofmt").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let child = Command::new("gofmt").arg("-s").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut child = child.context("cannot run gofmt: install Go 1.25 or later")?;
     // gofmt reads all input before it writes, so this cannot deadlock.
     child.stdin.take().context("gofmt has no input")?.write_all(source.as_bytes())?;

@@ -27,7 +27,7 @@ pub enum AuthorError {
     LibraryExists(PathBuf),
     /// `eigenshift plugin update` would have to replace or remove files that the author has edited.
     #[error(
-        "{0} files conflict with your edits, so nothing was written: move them away to get this release's, or add --keep-edits"
+        "{0} files conflict with your edits, so nothing was written: add --discard-edits to get this release's (as after a formatter has changed them), or --keep-edits to merge"
     )]
     UpdateConflicts(usize),
     /// `eigenshift plugin update` found a symbolic link or a special file in the SDK or the library. Other projects may share its target.

@@ -1,7 +1,7 @@
 //! The Solidity library, and the layout of a project with a contract.
 
 use super::checksums::{self, CHECKSUMS_FILE};
-use super::{Files, add_licences};
+use super::{Files, add_licences, formatters};
 use crate::author::bindings::CONTRACT_FILE;
 
 /// Where a Foundry project keeps the library.
@@ -25,6 +25,7 @@ lint_on_build = false
 fn add_library(files: &mut Files) {
     files.vendor("contracts", LIBRARY_FOLDER);
     add_licences(files, LIBRARY_FOLDER);
+    formatters::exclude_from_prettier(files, LIBRARY_FOLDER);
     let prefix = format!("{LIBRARY_FOLDER}/");
     let vendored = files.0.iter().filter_map(|(path, text)| Some((path.strip_prefix(&prefix)?, text.as_str())));
     let record = checksums::text(vendored);

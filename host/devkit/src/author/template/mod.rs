@@ -7,6 +7,7 @@
 mod cargo;
 pub mod checksums;
 mod embedded;
+pub mod formatters;
 pub mod foundry;
 mod question;
 pub mod starter;
@@ -275,6 +276,7 @@ fn assemble(
         }
     }
     add_licences(&mut files, SDK_FOLDER);
+    formatters::exclude_sdk(&mut files, language);
     files.add(&format!("{SDK_FOLDER}/{SDK_RELEASE_FILE}"), concat!(env!("CARGO_PKG_VERSION"), "\n"));
     let vendored = files.0.iter().filter(|(path, _)| is_sdk(path));
     let record = checksums::text(vendored.map(|(path, text)| (path.as_str(), text.as_str())));
@@ -283,7 +285,7 @@ fn assemble(
     files
 }
 
-fn is_sdk(path: &str) -> bool {
+pub(super) fn is_sdk(path: &str) -> bool {
     [SDK_FOLDER, "wit/deps"].iter().any(|folder| Path::new(path).starts_with(folder))
 }
 

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use self::plan::{Action, Vendored};
+use self::plan::{Action, Change, LIBRARY_KIND, Vendored};
 use super::bindings::ContractFile;
 use super::error::AuthorError;
 use super::project;
 use super::template::checksums::CHECKSUMS_FILE;
 use super::template::foundry::{LIBRARY_FOLDER, library};
-use super::template::{self, SDK_FOLDER, has_sdk_before_0_5};
+use super::template::{self, SDK_FOLDER, formatters, has_sdk_before_0_5};
 
 #[derive(Args, Debug)]
 pub struct UpdateArgs {
@@ -30,6 +30,10 @@ pub struct UpdateArgs {
     /// FILE.new, for you to merge.
     #[arg(long)]
     keep_edits: bool,
+    /// Replace the files of the SDK and the library that you, or a formatter, have edited. Your own sources, and files that you
+    /// have added, stay.
+    #[arg(long, conflicts_with = "keep_edits")]
+    discard_edits: bool,
     /// Leave the Solidity library as it is, so that the contract stays the one that you have deployed.
     #[arg(long)]
     no_library: bool,
@@ -58,12 +62,19 @@ fn find_library(folder: &Path) -> Result<Option<Vendored>, AuthorError> {
     let mut places = std::iter::once((folder, "")).chain(projects);
     let found = places.find(|(root, prefix)| root.join(prefix).join("avs/AvsBase.sol").exists());
     Ok(found.map(|(root, prefix)| Vendored {
-        kind: "solidity",
+        kind: LIBRARY_KIND,
         root: root.to_owned(),
         prefix,
         checksums: CHECKSUMS_FILE.to_owned(),
         files: library(),
     }))
+}
+
+/// Adds the formatter settings of a new project's root, unless they would replace or shadow a file of the author.
+fn missing_settings(folder: &Path) -> Option<Change> {
+    let (name, text) = formatters::root_settings(project::language(folder).ok()?)?;
+    let is_taken = folder.canonicalize().ok()?.ancestors().any(|above| above.join(name).symlink_metadata().is_ok());
+    (!is_taken).then(|| Change::add(folder.join(name), text))
 }
 
 /// Blocks the thread.
@@ -78,9 +89,15 @@ pub fn update(args: &UpdateArgs) -> Result<(), AuthorError> {
         return Ok(());
     }
     let begins_to_agree = sdk.is_some() && has_sdk_before_0_5(folder) && ContractFile::read(folder)?.is_some();
-    let mut changes = library.as_ref().map(Vendored::plan).transpose()?.unwrap_or_default();
+    let plan = |vendored: &Vendored| vendored.plan(args.discard_edits);
+    let mut changes = library.as_ref().map(plan).transpose()?.unwrap_or_default();
     let changes_library = changes.iter().any(|change| change.action != Action::Keep);
-    changes.extend(sdk.as_ref().map(Vendored::plan).transpose()?.unwrap_or_default());
+    let sdk_changes = sdk.as_ref().map(plan).transpose()?.unwrap_or_default();
+    // A project that is up to date stays so, even if its author has deleted the settings.
+    if sdk_changes.iter().any(|change| change.action != Action::Keep) {
+        changes.extend(missing_settings(folder));
+    }
+    changes.extend(sdk_changes);
     for change in &changes {
         println!("  {change}");
     }

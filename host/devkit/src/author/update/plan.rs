@@ -1,7 +1,7 @@
 //! Compares vendored files with this release's, and writes the differences.
 //!
 //! # Guarantees
-//! - A file is replaced or removed only if a release has written its content.
+//! - A file is replaced or removed only if a release has written its content, or if it is vendored and the author discards the edits.
 //! - Nothing is written through a symbolic link.
 //! - Each file changes atomically, and the files that name the release come last. Another run finishes an interrupted one.
 
@@ -14,13 +14,16 @@ use std::path::{Component, Path, PathBuf};
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
 
 use crate::author::error::AuthorError;
-use crate::author::template::SDK_RELEASE_FILE;
 use crate::author::template::checksums::checksum;
+use crate::author::template::{SDK_RELEASE_FILE, is_sdk};
 
 /// `KIND CHECKSUM PATH` for the files of releases 0.1 to 0.4, which wrote no checksums. It never changes.
 const RELEASED: &str = include_str!("released.txt");
 
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// The [`Vendored::kind`] of the Solidity library.
+pub const LIBRARY_KIND: &str = "solidity";
 
 /// A project's copy of an SDK, or of the Solidity library.
 pub struct Vendored {
@@ -44,6 +47,8 @@ pub enum Action {
     Keep,
     /// The author and this release have changed it.
     Conflict,
+    /// The author gives up the edits: the file is replaced, or removed.
+    Discard,
 }
 
 pub struct Change {
@@ -132,7 +137,7 @@ impl Vendored {
     }
 
     /// Returns the changes, in the order in which they must be applied.
-    pub fn plan(&self) -> Result<Vec<Change>, AuthorError> {
+    pub fn plan(&self, discards_edits: bool) -> Result<Vec<Change>, AuthorError> {
         let record = self.read(&self.checksums)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let originals = self.originals(record.as_deref())?;
         let files: BTreeMap<&str, &str> =
@@ -149,7 +154,12 @@ impl Vendored {
             let mut known = originals.get(name).cloned().unwrap_or_default();
             // The record cannot list itself.
             known.extend(found.as_deref().filter(|_| name == self.checksums));
-            let Some(action) = action(found.as_deref(), new.as_deref(), &known) else { continue };
+            let Some(mut action) = action(found.as_deref(), new.as_deref(), &known) else { continue };
+            // An SDK's record has paths in the whole project, so a damaged one could name the author's sources.
+            let is_vendored = self.kind == LIBRARY_KIND || is_sdk(name);
+            if discards_edits && is_vendored && matches!(action, Action::Keep | Action::Conflict) {
+                action = Action::Discard;
+            }
             if action == Action::Conflict {
                 let beside = format!("{name}.new");
                 if self.read(&beside)?.is_some_and(|other| Some(checksum(&other)) != new) {
@@ -190,10 +200,14 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 impl Change {
+    pub fn add(path: PathBuf, text: &str) -> Self {
+        Self { action: Action::Add, path, text: Some(text.to_owned()) }
+    }
+
     pub fn apply(&self) -> Result<(), FileError> {
         let done = match (self.action, &self.text) {
-            (Action::Remove, _) => remove(&self.path),
-            (Action::Add | Action::Update, Some(text)) => write(&self.path, text),
+            (Action::Remove, _) | (Action::Discard, None) => remove(&self.path),
+            (Action::Add | Action::Update | Action::Discard, Some(text)) => write(&self.path, text),
             (Action::Conflict, Some(text)) => write(&with_suffix(&self.path, ".new"), text),
             (Action::Keep, _) | (_, None) => Ok(()),
         };
@@ -207,6 +221,7 @@ impl fmt::Display for Change {
             Action::Add => ("add", ""),
             Action::Update => ("update", ""),
             Action::Remove => ("remove", ""),
+            Action::Discard => (if self.text.is_some() { "update" } else { "remove" }, ": this discards your edits"),
             Action::Keep => ("keep", ": you have edited it, and this release does not change it"),
             Action::Conflict if self.text.is_some() => ("CONFLICT", ": you have edited it"),
             Action::Conflict => ("CONFLICT", ": you have edited it, and this release removes it"),

@@ -34,7 +34,7 @@ fn new_project(language: Language) -> TempDir {
 }
 
 fn args(folder: &Path) -> UpdateArgs {
-    UpdateArgs { folder: folder.to_owned(), dry_run: false, keep_edits: false, no_library: false }
+    UpdateArgs { folder: folder.to_owned(), dry_run: false, keep_edits: false, discard_edits: false, no_library: false }
 }
 
 fn files(folder: &Path) -> BTreeMap<String, String> {
@@ -55,7 +55,11 @@ fn expected(folder: &Path) -> BTreeMap<String, String> {
     let mut all = files(folder);
     if folder.join(SDK_FOLDER).exists() {
         all.retain(|path, _| !["eigenshift/", "wit/deps/", "lib/"].iter().any(|start| path.starts_with(start)));
-        all.extend(template::sdk(project::language(folder).unwrap()));
+        let language = project::language(folder).unwrap();
+        all.extend(template::sdk(language));
+        if let Some((path, text)) = formatters::root_settings(language) {
+            all.entry(path.to_owned()).or_insert_with(|| text.to_owned());
+        }
     }
     if folder.join(LIBRARY_FOLDER).exists() {
         all.extend(library().into_iter().map(|(path, text)| (format!("{LIBRARY_FOLDER}/{path}"), text)));
@@ -92,7 +96,7 @@ fn a_new_project_is_up_to_date() {
     for language in [Language::Rust, Language::Js, Language::Python, Language::Go] {
         let temp = new_project(language);
         for vendored in [find_sdk(temp.path()), find_library(temp.path()).unwrap()] {
-            assert!(vendored.unwrap().plan().unwrap().is_empty(), "{language:?}");
+            assert!(vendored.unwrap().plan(false).unwrap().is_empty(), "{language:?}");
         }
     }
 }
@@ -115,6 +119,58 @@ fn edits_are_never_overwritten() {
     // The edits now count as edits of this release.
     update(&args(&folder)).unwrap();
     assert_files(&folder, &wanted);
+}
+
+#[test]
+fn discarding_edits_restores_vendored_files_and_no_others() {
+    let (_temp, folder) = old_project();
+    let mut wanted = expected(&folder);
+    for path in ["eigenshift/src/mine.ts", "src/plugin.ts"] {
+        fs::write(folder.join(path), "mine").unwrap();
+        wanted.insert(path.to_owned(), "mine".to_owned());
+    }
+    for path in [CHANGED, "eigenshift/LICENSE-APACHE", "lib/eigenshift/avs/AvsBase.sol"] {
+        fs::write(folder.join(path), "formatted").unwrap();
+    }
+    assert!(update(&args(&folder)).unwrap_err().to_string().contains("--discard-edits"));
+    let discard = UpdateArgs { discard_edits: true, ..args(&folder) };
+    update(&discard).unwrap();
+    assert_files(&folder, &wanted);
+
+    let record = |path: &str| {
+        fs::write(folder.join(SDK_FOLDER).join(CHECKSUMS_FILE), format!("release 0.4.9\n00 {path}\n")).unwrap();
+    };
+    record("src/plugin.ts");
+    assert_eq!(update(&discard).unwrap_err().code(), "update-conflict");
+    record("eigenshift/gone.ts");
+    fs::write(folder.join("eigenshift/gone.ts"), "formatted").unwrap();
+    update(&discard).unwrap();
+    assert_files(&folder, &wanted);
+}
+
+#[test]
+fn formatter_settings_neither_replace_nor_shadow_the_authors() {
+    let temp = tempfile::tempdir().unwrap();
+    let folder = temp.path().join("plugin");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("requirements.txt"), "").unwrap();
+    assert!(missing_settings(&folder).is_some());
+    for place in [folder.as_path(), temp.path()] {
+        fs::write(place.join("pyproject.toml"), "").unwrap();
+        assert!(missing_settings(&folder).is_none());
+        fs::remove_file(place.join("pyproject.toml")).unwrap();
+    }
+}
+
+#[test]
+fn rustfmt_leaves_a_new_projects_sdk_alone() {
+    let temp = new_project(Language::Rust);
+    let before = files(temp.path());
+    // `cargo fmt --all` runs this for each path dependency.
+    let mut rustfmt = Command::new("rustfmt");
+    rustfmt.args(["--edition", "2024"]).arg(temp.path().join("eigenshift/sdk-guest/rust/src/lib.rs"));
+    assert!(rustfmt.status().unwrap().success());
+    assert_files(temp.path(), &before);
 }
 
 #[test]
@@ -174,8 +230,8 @@ fn another_run_finishes_an_interrupted_one() {
     let wanted = expected(&folder);
     let sdk = find_sdk(&folder).unwrap();
     // Each run makes one change, after an attempt at it that was cut off.
-    for left in (1..=sdk.plan().unwrap().len()).rev() {
-        let changes = sdk.plan().unwrap();
+    for left in (1..=sdk.plan(false).unwrap().len()).rev() {
+        let changes = sdk.plan(false).unwrap();
         assert_eq!(changes.len(), left);
         assert_eq!(has_sdk_before_0_5(&folder), left > 1);
         if changes[0].action == Action::Update {

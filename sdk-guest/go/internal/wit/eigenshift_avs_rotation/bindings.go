@@ -2,8 +2,6 @@
 
 package eigenshift_avs_rotation
 
-import ()
-
 type Bytes32 = []uint8
 
 // An operator that may become the leader.

@@ -2,8 +2,6 @@
 
 package eigenshift_avs_types
 
-import ()
-
 // An EVM address: exactly 20 bytes. The host refuses another length.
 type Address = []uint8
 
