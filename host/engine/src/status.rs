@@ -2,6 +2,7 @@
 
 mod questions;
 mod rollout;
+mod sender;
 mod shared_map;
 pub(crate) mod stakes;
 mod stories;
@@ -38,6 +39,7 @@ pub use questions::{
     SweepStatus, WaitingTrigger, archive_advice,
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
+pub use sender::SenderStatement;
 pub use shared_map::{StateEntry, StatePage, StateProof, StateStatus};
 pub use stakes::NeededOperator;
 pub use stories::{
@@ -493,6 +495,9 @@ pub struct AvsStatus {
     /// What this node has spent on the AVS's transactions. Earlier releases do not report this.
     #[serde(default)]
     pub spending: SpendingStatus,
+    /// This node's sender, signed for `eigenshift team sync`. Absent before the node has joined, and from nodes of release 0.5 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender_statement: Option<SenderStatement>,
     /// The newest block of the AVS's chain that this node knows.
     #[serde(default)]
     pub head: BlockRef,

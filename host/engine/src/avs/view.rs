@@ -16,8 +16,8 @@ use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
 use crate::shared_map::ProofError;
 use crate::status::{
-    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StatePage, StateProof,
-    TallyStatus, TaskStatus, archive_advice,
+    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, SenderStatement, Signers, StatePage,
+    StateProof, TallyStatus, TaskStatus, archive_advice,
 };
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
@@ -223,6 +223,9 @@ impl AvsHandle {
         let source_chains = self.source_chains();
         let shared_map = self.shared_map.status();
         let terms = Some(terms::status(ctx));
+        let authorization = self.read(|state| state.members.get(&own).map(|member| member.join.clone()));
+        let sender_statement =
+            authorization.map(|join| SenderStatement::sign(join, spending.account, chain_time, ctx.ledger.key()));
         self.read(|state| AvsStatus {
             service: ctx.service.clone(),
             node: ctx.identity.node,
@@ -253,6 +256,7 @@ impl AvsHandle {
             chain_time,
             halted,
             spending,
+            sender_statement,
             head: ctx.chain.heads().borrow().block,
             head_age_ms,
             signers,

@@ -259,6 +259,13 @@ async fn check_member_addresses(env: &Env, urls: &[String], policy: &Policy) -> 
     Ok(())
 }
 
+/// Whether a command may send a request to a URL that a member reports: it is public, or the user has `named` a URL on its host.
+pub async fn may_ask_member(env: &Env, url: &str, named: &[String]) -> bool {
+    let host = |url: &str| Target::of(url).ok().map(|(target, _)| target.host);
+    named.iter().any(|named| host(named) == host(url))
+        || check_member_addresses(env, &[url.to_owned()], &Policy::default()).await.is_ok()
+}
+
 /// Returns the URL and the public status of the first member that replies.
 pub async fn first_status(env: &Env, urls: &[String], avs: &AvsId) -> Result<(String, AvsStatus), JoinError> {
     let http = HttpClient::new(env);
