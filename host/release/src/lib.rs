@@ -7,7 +7,7 @@
 //! From the top down: each module uses only modules below it.
 //!
 //! - [`descriptor`]: reads and writes descriptors.
-//! - `client`: [`Client`] pulls and pushes releases.
+//! - `client`: [`Client`] pulls and pushes releases and descriptors.
 //! - `credentials`: reads Docker's credentials file, and runs credential helpers.
 //! - `source`: parses a [`Source`].
 //! - `error`: why a transfer failed.

@@ -82,6 +82,16 @@ impl Source {
         }
     }
 
+    /// Returns the tag for the descriptor of an AVS with this channel: `TAG-descriptor`, in the same repository. `None` unless this is a
+    /// tag in a registry.
+    #[must_use]
+    pub fn descriptor_tag(&self) -> Option<Self> {
+        const SUFFIX: &str = "-descriptor";
+        let Self::Registry(reference @ Reference { selector: Selector::Tag(tag), .. }) = self else { return None };
+        // A registry refuses a tag that is too long. Truncating it could yield the channel's own tag.
+        Some(Self::Registry(Reference { selector: Selector::Tag(format!("{tag}{SUFFIX}")), ..reference.clone() }))
+    }
+
     /// Whether the host is `localhost` or a loopback address.
     #[must_use]
     pub fn is_loopback(&self) -> bool {

@@ -28,7 +28,7 @@ use eigenshift_types::{B256, Bytes, sha256};
 use http::header::{ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Method, StatusCode};
 
-use self::registry::Repository;
+use self::registry::{Artifact, Repository};
 use self::session::Session;
 use self::transport::{Call, Transport};
 use crate::credentials::Credentials;
@@ -166,10 +166,21 @@ impl Client {
     /// Uploads a release to a tag in a registry. Returns the pinned reference, which is the same each time that the release is pushed.
     #[eigenshift_env::boxed]
     pub async fn push(&self, release: &Release, to: &Source) -> Result<Source, SourceError> {
+        let release = release.clone();
+        self.upload(self.0.blocking(move || Artifact::release(&release)).await??, to).await
+    }
+
+    /// Like [`Client::push`], for the text of a descriptor. [`Client::download`] reads it. See [`Source::descriptor_tag`].
+    #[eigenshift_env::boxed]
+    pub async fn push_descriptor(&self, text: &str, to: &Source) -> Result<Source, SourceError> {
+        self.upload(Artifact::descriptor(text), to).await
+    }
+
+    async fn upload(&self, artifact: Artifact, to: &Source) -> Result<Source, SourceError> {
         let Source::Registry(reference @ Reference { selector: Selector::Tag(_), .. }) = to else {
             return Err(InvalidSource::NotATag.into());
         };
-        let digest = self.within_timeout(Repository::new(&self.0, reference, "pull,push").push(release)).await?;
+        let digest = self.within_timeout(Repository::new(&self.0, reference, "pull,push").push(artifact)).await?;
         Ok(pin(reference, digest))
     }
 

@@ -1,4 +1,5 @@
 //! The OCI distribution protocol, for artifacts in the CNCF's Wasm layout: a configuration, and one layer that is the component.
+//! A descriptor has the same layout, with media types of its own.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,8 @@ const CONFIG_TYPE: &str = "application/vnd.wasm.config.v0+json";
 const LAYER_TYPE: &str = "application/wasm";
 /// The layer type that goes with `application/vnd.wasm.config.v1+json`, the configuration of the older layout.
 const OLDER_LAYER_TYPE: &str = "application/vnd.wasm.content.layer.v1+wasm";
+const DESCRIPTOR_CONFIG_TYPE: &str = "application/vnd.eigenshift.descriptor.config.v1+json";
+const DESCRIPTOR_LAYER_TYPE: &str = "application/vnd.eigenshift.descriptor.v1+toml";
 /// A registry replies 404 for a type that is not listed. Indexes are listed so that the error can name the real cause.
 const ACCEPTED_TYPES: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
@@ -49,9 +52,9 @@ struct Layer {
 
 impl Layer {
     /// `oras push` gives every file the type of a tar archive unless the user names another, so the file name counts too.
-    fn is_wasm(&self) -> bool {
+    fn is_supported(&self) -> bool {
         let title = self.annotations.as_ref().and_then(|annotations| annotations.get(TITLE));
-        [LAYER_TYPE, OLDER_LAYER_TYPE].contains(&self.media_type.as_str())
+        [LAYER_TYPE, OLDER_LAYER_TYPE, DESCRIPTOR_LAYER_TYPE].contains(&self.media_type.as_str())
             || title.is_some_and(|title| title.ends_with(".wasm"))
     }
 }
@@ -64,7 +67,9 @@ fn only_layer(reply: &Reply) -> Result<(B256, usize), InvalidSource> {
         return Err(InvalidSource::Index);
     }
     match manifest.layers.ok_or_else(invalid)?.as_slice() {
-        [layer] if layer.is_wasm() => Ok((parse_digest(&layer.digest, "sha256:").ok_or_else(invalid)?, layer.size)),
+        [layer] if layer.is_supported() => {
+            Ok((parse_digest(&layer.digest, "sha256:").ok_or_else(invalid)?, layer.size))
+        }
         [layer] => Err(InvalidSource::LayerType(quote(&layer.media_type))),
         layers => Err(InvalidSource::Layers(layers.len())),
     }
@@ -82,8 +87,10 @@ impl Blob {
     }
 }
 
-/// A release as a registry stores it.
-struct Artifact {
+/// A release or a descriptor as a registry stores it.
+pub(super) struct Artifact {
+    /// How its permanent tag begins.
+    kind: &'static str,
     layer: Blob,
     config: Blob,
     manifest: Bytes,
@@ -91,7 +98,7 @@ struct Artifact {
 
 impl Artifact {
     /// The bytes depend only on the release: the date is fixed, and keys are in alphabetical order. Blocks.
-    fn new(release: &Release) -> Result<Self, InvalidSource> {
+    pub fn release(release: &Release) -> Result<Self, InvalidSource> {
         let report =
             inspect(release.bundle.component()).map_err(|error| InvalidSource::Component(quote(&error.to_string())))?;
         let names = |interfaces: Vec<Interface>| interfaces.into_iter().map(|one| one.name).collect::<Vec<_>>();
@@ -106,18 +113,33 @@ impl Artifact {
             "os": "wasip2",
         });
         let config = Blob::new(config.to_string().into_bytes());
+        Ok(Self::new("release", "release.wasm", (layer, LAYER_TYPE), (config, CONFIG_TYPE)))
+    }
+
+    pub fn descriptor(text: &str) -> Self {
+        let layer = Blob::new(text.as_bytes().to_vec());
+        let config = Blob::new(b"{}".to_vec());
+        Self::new("descriptor", "descriptor.toml", (layer, DESCRIPTOR_LAYER_TYPE), (config, DESCRIPTOR_CONFIG_TYPE))
+    }
+
+    fn new(
+        kind: &'static str,
+        title: &str,
+        (layer, layer_type): (Blob, &str),
+        (config, config_type): (Blob, &str),
+    ) -> Self {
         let manifest = json!({
-            "config": { "digest": config.digest, "mediaType": CONFIG_TYPE, "size": config.bytes.len() },
+            "config": { "digest": config.digest, "mediaType": config_type, "size": config.bytes.len() },
             "layers": [{
-                "annotations": { TITLE: "release.wasm" },
+                "annotations": { TITLE: title },
                 "digest": layer.digest,
-                "mediaType": LAYER_TYPE,
+                "mediaType": layer_type,
                 "size": layer.bytes.len(),
             }],
             "mediaType": MANIFEST_TYPE,
             "schemaVersion": 2,
         });
-        Ok(Self { layer, config, manifest: manifest.to_string().into() })
+        Self { kind, layer, config, manifest: manifest.to_string().into() }
     }
 }
 
@@ -182,9 +204,8 @@ impl<'a> Repository<'a> {
     }
 
     /// Uploads the blobs, moves the tag, and adds a permanent one. Returns the manifest's digest.
-    pub async fn push(mut self, release: &Release) -> Result<B256, SourceError> {
-        let release = release.clone();
-        let Artifact { layer, config, manifest } = self.transport.blocking(move || Artifact::new(&release)).await??;
+    pub async fn push(mut self, artifact: Artifact) -> Result<B256, SourceError> {
+        let Artifact { kind, layer, config, manifest } = artifact;
         self.upload(layer).await?;
         self.upload(config).await?;
         let digest = sha256(&manifest);
@@ -192,9 +213,9 @@ impl<'a> Repository<'a> {
         call.headers.insert(CONTENT_TYPE, HeaderValue::from_static(MANIFEST_TYPE));
         call.body = manifest;
         self.session.send(call.clone()).await?.success()?;
-        // Registries may delete untagged artifacts, which descriptors still pin. The release is published by now, so
+        // Registries may delete untagged artifacts, which descriptors still pin. The artifact is published by now, so
         // a refusal, as of an immutable tag that exists, does not fail the push.
-        call.url = format!("{}/manifests/release-{digest:x}", self.base);
+        call.url = format!("{}/manifests/{kind}-{digest:x}", self.base);
         let _ = self.session.send(call).await;
         Ok(digest)
     }

@@ -40,6 +40,21 @@ async fn a_release_keeps_a_tag_of_its_own_if_the_registry_allows_one() {
 }
 
 #[tokio::test]
+async fn a_descriptor_has_its_own_tag_and_leaves_the_channel_as_it_is() {
+    let server = registry().await;
+    let client = client(options());
+    let channel = server.get(MANIFEST_PATH);
+    let own = tag(&server).descriptor_tag().unwrap();
+    assert_eq!(own.to_string(), server.oci("team/oracle:main-descriptor"));
+    let pinned = client.push_descriptor("first", &own).await.unwrap();
+    client.push_descriptor("second", &own).await.unwrap();
+    assert_eq!(client.download(&pinned, 100).await.unwrap().bytes.to_vec(), b"first");
+    assert_eq!(client.download(&own, 100).await.unwrap().bytes.to_vec(), b"second");
+    assert_eq!(server.get(MANIFEST_PATH), channel);
+    assert!(client.pull(&own).await.is_err() && pinned.descriptor_tag().is_none());
+}
+
+#[tokio::test]
 async fn a_pushed_release_has_the_standard_wasm_layout() {
     let server = registry().await;
     let manifest = manifest(&server);
