@@ -4,6 +4,7 @@
 //! From the top down: each module uses only modules below it.
 //!
 //! - [`status`]: the production checklist.
+//! - [`sync`]: refunds the members' senders, and publishes the descriptor.
 //! - [`rewards`]: plans and submits rewards.
 //! - [`operators`]: admits and ejects operators.
 //! - [`launch`]: checks a launch file against the chains, and derives the missing transactions.
@@ -35,6 +36,7 @@ pub mod operators;
 pub mod rewards;
 mod simulation;
 pub mod status;
+pub mod sync;
 mod team;
 
 pub use delivery::{Delivered, Delivery, Step};

@@ -20,7 +20,7 @@ pub fn descriptor_path(team: &Team) -> PathBuf {
 }
 
 /// Reads the AVS's descriptor, if there is one. Blocks.
-pub(super) fn existing(team: &Team) -> Result<Option<Descriptor>, TeamError> {
+pub(crate) fn existing(team: &Team) -> Result<Option<Descriptor>, TeamError> {
     let path = descriptor_path(team);
     if matches!(path.try_exists(), Ok(false)) {
         return Ok(None);

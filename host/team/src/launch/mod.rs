@@ -24,6 +24,7 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 pub use self::admission::admission_steps;
+pub(crate) use self::descriptor::existing as existing_descriptor;
 pub use self::descriptor::{Launched, descriptor_path, replaceable_descriptor};
 pub(crate) use self::outcome::check_contract;
 use self::state::{Slashing, State};

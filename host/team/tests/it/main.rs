@@ -15,4 +15,5 @@ mod releases;
 mod rewards;
 mod second_day;
 mod status;
+mod sync;
 mod world;
