@@ -1,6 +1,7 @@
 //! `eigenshift team rehearse`: play EigenLayer on a local anvil. It deploys the contracts, delegates stake to each new operator, and
-//! transports operator tables when they change.
+//! transports operator tables when they change. With `--serve`, `localnet` provides the chain.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use alloy_primitives::{Address, U256};
@@ -29,7 +30,13 @@ pub struct RehearseArgs {
     /// JSON-RPC endpoint of a local anvil.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
     pub rpc: RpcUrl,
-    /// Print the addresses for `ecdsa-operator-set` instead of `operator-set`.
+    /// Serve a chain and an OCI registry instead of using anvil, and write funded keys for the team and four operators.
+    #[arg(long, conflicts_with = "rpc")]
+    pub serve: bool,
+    /// Folder for the files of --serve. Each start replaces them, and keeps all others.
+    #[arg(long, value_name = "DIR", default_value = "rehearsal", requires = "serve")]
+    pub dir: PathBuf,
+    /// Use `ecdsa-operator-set` instead of `operator-set`.
     #[arg(long)]
     pub ecdsa: bool,
 }

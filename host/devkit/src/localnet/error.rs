@@ -1,4 +1,4 @@
-//! The errors of `eigenshift team localnet`.
+//! The errors of `eigenshift team localnet` and `eigenshift team rehearse --serve`.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LocalnetError {
-    /// Each start empties the network's folder, so the command takes only one that is empty, or that it has used before.
+    /// Each start deletes files in the network's folder, so the command takes only one that is empty, or that it has used before.
     #[error("{} has files that are not a local network's: name another folder with --dir", .0.display())]
     ForeignFolder(PathBuf),
     /// Another local network uses the folder.

@@ -5,6 +5,7 @@
 //!
 //! - `launch_file` derives the local launch file. `operator` joins one node. `registry` serves the channel.
 //! - `process` runs the commands, and ends them when this one ends. `folder` has their files.
+//! - `stage` serves only the chain and the registry, for `team rehearse --serve`.
 
 mod error;
 mod folder;
@@ -12,6 +13,7 @@ mod launch_file;
 mod operator;
 mod process;
 mod registry;
+mod stage;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,7 +40,7 @@ use crate::author::{self, AuthorError};
 use crate::cluster::embedded_options;
 use crate::demo::eigenlayer::read_contracts;
 use crate::dev::endpoint;
-use crate::rehearsal::Rehearsal;
+use crate::rehearsal::{Rehearsal, RehearseArgs};
 use crate::{Error, note};
 
 const CHAIN_ID: u32 = 31_337;
@@ -86,10 +88,15 @@ struct Network {
 
 /// Runs until the process receives a signal. `factory` is where a launch expects the CREATE2 factory.
 pub fn run(args: LocalnetArgs, factory: Address) -> LocalBoxFuture<'static, Result<(), Error>> {
-    Box::pin(serve_until_signal(args, factory))
+    Box::pin(async move { until_signal(serve(&args, factory)).await })
 }
 
-async fn serve_until_signal(args: LocalnetArgs, factory: Address) -> Result<(), Error> {
+/// Like [`run`], for `team rehearse --serve`.
+pub fn run_rehearsal(args: RehearseArgs, factory: Address) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move { until_signal(stage::serve(&args, factory)).await })
+}
+
+async fn until_signal(serving: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     // Nodes ignore SIGHUP, so they would outlive a closed terminal.
     let mut hangups = signal(SignalKind::hangup()).map_err(LocalnetError::System)?;
     tokio::select! {
@@ -97,7 +104,7 @@ async fn serve_until_signal(args: LocalnetArgs, factory: Address) -> Result<(), 
         biased;
         () = termination() => Ok(()),
         _ = hangups.recv() => Ok(()),
-        ended = serve(&args, factory) => ended,
+        ended = serving => ended,
     }
 }
 
@@ -118,7 +125,7 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     println!("compiling {} {}", plugin.manifest.name, plugin.manifest.version);
     let host = block_in_place(|| author::host(&env))?;
     host.precompile(plugin.bundle.component().to_vec()).await.map_err(AuthorError::Load)?;
-    let channel = registry::start(&env, host).await.map_err(LocalnetError::System)?;
+    let channel = registry::start(&env, Some(host)).await.map_err(LocalnetError::System)?;
 
     let operators = (1..=OPERATORS).map(|number| Operator::new(number, &env)).collect::<Result<Vec<_>, _>>()?;
     let faucet = Wallet::random(&env)?;

@@ -1,6 +1,7 @@
-//! The part of the OCI distribution protocol that `plugin push` and the nodes use, for one repository with one tag.
+//! The part of the OCI distribution protocol that the team's commands and the nodes use, for one repository with one channel.
 //!
-//! The tag moves only after the release's component is compiled. The nodes share the cache, so none of them compiles it again.
+//! In a local network, the channel's tag moves only after the release's component is compiled. The nodes share the cache, so none
+//! of them compiles it again.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,11 +26,12 @@ use tokio_util::sync::CancellationToken;
 
 const TAG: &str = "local";
 const UPLOAD_PATH: &str = "/v2/plugin/upload";
-/// A release has three: its layer, its configuration and its manifest.
-const MAX_BLOBS: usize = 3 * 16;
+/// A release or a descriptor has up to five: its layer, its configuration, and its manifest under three names.
+const MAX_BLOBS: usize = 1024;
+const MAX_STORED_BYTES: usize = 16 * MAX_RELEASE_BYTES;
 
 struct Registry {
-    /// With their digests, newest first.
+    /// With their digests or tags, newest first.
     blobs: Mutex<VecDeque<(String, Bytes)>>,
     /// The manifest that was last pushed to the tag.
     pushed: watch::Sender<Bytes>,
@@ -41,6 +43,16 @@ impl Registry {
     async fn find(&self, digest: &str) -> Option<Bytes> {
         let blobs = self.blobs.lock().await;
         blobs.iter().find(|blob| blob.0 == digest).map(|blob| blob.1.clone())
+    }
+
+    async fn store(&self, name: String, body: Bytes) {
+        let mut blobs = self.blobs.lock().await;
+        blobs.retain(|blob| blob.0 != name);
+        blobs.push_front((name, body));
+        blobs.truncate(MAX_BLOBS);
+        while blobs.iter().map(|blob| blob.1.len()).sum::<usize>() > MAX_STORED_BYTES {
+            blobs.pop_back();
+        }
     }
 
     async fn component_of(&self, manifest: &[u8]) -> Option<Vec<u8>> {
@@ -57,24 +69,26 @@ async fn download(State(registry): State<Arc<Registry>>, Path(name): Path<String
 
 async fn put_blob(State(registry): State<Arc<Registry>>, body: Bytes) -> StatusCode {
     let digest = block_in_place(|| format!("sha256:{:x}", sha256(&body)));
-    let mut blobs = registry.blobs.lock().await;
-    blobs.push_front((digest, body));
-    blobs.truncate(MAX_BLOBS);
+    registry.store(digest, body).await;
     StatusCode::CREATED
 }
 
 async fn put_manifest(State(registry): State<Arc<Registry>>, Path(name): Path<String>, body: Bytes) -> StatusCode {
-    if name != TAG {
-        return StatusCode::NOT_FOUND;
+    let status = put_blob(State(Arc::clone(&registry)), body.clone()).await;
+    if name == TAG {
+        registry.pushed.send_replace(body);
+    } else if !name.contains(':') {
+        registry.store(name, body).await;
     }
-    registry.pushed.send_replace(body.clone());
-    put_blob(State(registry), body).await
+    status
 }
 
-async fn move_tag(registry: Arc<Registry>, mut pushes: watch::Receiver<Bytes>, host: Host) {
+async fn move_tag(registry: Arc<Registry>, mut pushes: watch::Receiver<Bytes>, host: Option<Host>) {
     while pushes.changed().await.is_ok() {
         let manifest = pushes.borrow_and_update().clone();
-        if let Some(component) = registry.component_of(&manifest).await {
+        if let Some(host) = &host
+            && let Some(component) = registry.component_of(&manifest).await
+        {
             // The nodes report a broken release, as they do in production.
             let _ = host.precompile(component).await;
         }
@@ -82,8 +96,8 @@ async fn move_tag(registry: Arc<Registry>, mut pushes: watch::Receiver<Bytes>, h
     }
 }
 
-/// Serves on a free port of loopback until the process exits. Returns the channel.
-pub(super) async fn start(env: &Env, host: Host) -> io::Result<String> {
+/// Serves on a free port of loopback until the process exits. Returns the channel. `host` compiles each release.
+pub(super) async fn start(env: &Env, host: Option<Host>) -> io::Result<String> {
     let listener = env.net.listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
     let channel = format!("oci://{}/plugin:{TAG}", listener.local_addr());
     let (pushed, pushes) = watch::channel(Bytes::new());
