@@ -11,6 +11,7 @@ mod authorize;
 mod avs;
 mod check;
 mod client;
+mod confirm;
 mod doctor;
 #[cfg(test)]
 #[path = "../tests/forms/mod.rs"]
@@ -159,6 +160,8 @@ pub(crate) enum CliError {
     Service(Box<ServiceError>),
     #[error(transparent)]
     Operator(#[from] OperatorError),
+    #[error("{code}: {0}", code = .0.code())]
+    Confirm(#[from] confirm::ConfirmError),
     #[error("{code}: {0}", code = .0.code())]
     Plugin(#[from] plugin::PluginError),
     #[error("{code}: {0}", code = .0.code())]
