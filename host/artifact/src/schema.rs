@@ -3,6 +3,12 @@
 use alloy_json_abi::{EventParam, JsonAbi, Param};
 use alloy_primitives::{B256, keccak256};
 
+use crate::MAX_WORD_BYTES;
+
+/// Bounds of a schema in text form: its length, and the nesting of its structs.
+const MAX_TEXT_BYTES: usize = 16 * 1024;
+const MAX_DEPTH: usize = 8;
+
 /// The two structs of the event `Schema`. Their own names are not part of it.
 #[derive(Clone, Debug)]
 pub struct Schema {
@@ -21,6 +27,16 @@ impl Schema {
             response: to_param(response),
             selector: event.selector(),
         })
+    }
+
+    /// Reads the text that [`Self::fields`] returns. It may be untrusted: a result has only Solidity's words.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (mut request, mut response) = text.split_once(" -> ").filter(|_| text.len() <= MAX_TEXT_BYTES)?;
+        let request = take_param(&mut request, MAX_DEPTH).filter(|param| param.ty == "tuple")?;
+        let response = take_param(&mut response, MAX_DEPTH).filter(|param| param.ty == "tuple")?;
+        let selector = keccak256(format!("Schema({},{})", request.selector_type(), response.selector_type()));
+        Some(Self { request, response, selector }).filter(|schema| schema.fields() == text)
     }
 
     /// All types and field names, such as `((string flight)[] legs) -> (uint32 delay)`.
@@ -53,6 +69,36 @@ impl Schema {
 pub fn to_param(input: &EventParam) -> Param {
     let EventParam { ty, name, components, internal_type, .. } = input.clone();
     Param { ty, name, components, internal_type }
+}
+
+fn take_word(rest: &mut &str) -> String {
+    let text = *rest;
+    let end = text.find(|letter: char| !letter.is_ascii_alphanumeric() && !"_$[]".contains(letter));
+    let (word, after) = text.split_at(end.unwrap_or(text.len()));
+    *rest = after;
+    word.to_owned()
+}
+
+/// Removes `prefix`, and returns whether it was there.
+fn skip(rest: &mut &str, prefix: &str) -> bool {
+    let Some(after) = rest.strip_prefix(prefix) else { return false };
+    *rest = after;
+    true
+}
+
+/// Takes a type and its name, such as `(string flight)[] legs`. Alloy's parser has no names within structs.
+fn take_param(rest: &mut &str, depth: usize) -> Option<Param> {
+    let mut components = Vec::new();
+    if skip(rest, "(") {
+        while components.is_empty() || skip(rest, ", ") {
+            components.push(take_param(rest, depth.checked_sub(1)?)?);
+        }
+        skip(rest, ")").then_some(())?;
+    }
+    let word = take_word(rest);
+    let ty = if components.is_empty() { word } else { format!("tuple{word}") };
+    let name = if skip(rest, " ") { take_word(rest) } else { String::new() };
+    (1..=MAX_WORD_BYTES).contains(&ty.len()).then_some(Param { ty, name, components, internal_type: None })
 }
 
 fn fields(param: &Param) -> String {

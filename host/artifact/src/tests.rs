@@ -61,3 +61,15 @@ fn only_an_artifact_that_is_known_to_be_unoptimized_gets_a_warning() {
         assert_eq!([foundry, hardhat].map(|artifact| artifact.unwrap().warnings().len()), expected, "{settings}");
     }
 }
+
+#[test]
+fn a_schema_is_restored_from_its_text_and_from_nothing_else() {
+    for artifact in [SQUARES, FLIGHTS] {
+        let schema = read(&[("C.json", artifact)]).unwrap().schema().unwrap();
+        assert_eq!(Schema::parse(&schema.fields()).unwrap().hash(), schema.hash());
+    }
+    let deep = format!("{}bool a{} -> (bool b)", "(".repeat(2000), ")".repeat(2000));
+    for text in ["", "() -> ()", "bool a -> (bool b)", "(bool a) -> (bool b) c", "(bool a\n) -> (bool b)", &deep] {
+        assert!(Schema::parse(text).is_none(), "{text}");
+    }
+}

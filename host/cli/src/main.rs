@@ -7,6 +7,7 @@ macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
 
+mod ask;
 mod authorize;
 mod avs;
 mod check;
@@ -28,6 +29,7 @@ mod provided;
 mod questions;
 mod ready;
 mod recover;
+mod rpc;
 mod run;
 mod settings;
 mod shutdown;
@@ -123,6 +125,8 @@ enum Command {
         #[command(subcommand)]
         command: questions::entry::StateCommand,
     },
+    /// Ask an AVS's contract a question, pay its fee, and print the answer or why there is none.
+    Ask(ask::AskArgs),
     /// Create tasks, verify their results, and find out why questions have no answer.
     Task {
         #[command(subcommand)]
@@ -160,6 +164,8 @@ pub(crate) enum CliError {
     Service(Box<ServiceError>),
     #[error(transparent)]
     Operator(#[from] OperatorError),
+    #[error("{code}: {0}", code = .0.code())]
+    Ask(#[from] ask::AskingError),
     #[error("{code}: {0}", code = .0.code())]
     Confirm(#[from] confirm::ConfirmError),
     #[error("{code}: {0}", code = .0.code())]
@@ -267,6 +273,7 @@ async fn command() -> ExitCode {
         Command::Cluster { command } => members::run(command).await,
         Command::Status(args) => status::status(args).await,
         Command::State { command } => questions::entry::run(command).await,
+        Command::Ask(args) => ask::run(args).await,
         Command::Task { command } => task::run(command).await,
     };
     match result {

@@ -29,8 +29,10 @@ use eigenshift_config::number_parser;
 use eigenshift_engine::avs::questions::QuestionName;
 
 pub(crate) use self::error::LookupError;
+pub(crate) use self::explain::row_of;
 pub(crate) use self::map::StateError;
 use self::name::parse_question;
+pub(crate) use self::source::quoted;
 pub(crate) use self::story::version;
 pub(crate) use self::summary::{print, print_diagnoses};
 use crate::CliError;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use alloy::eips::BlockId;
 use alloy::providers::Provider;
+use alloy::rpc::types::state::{AccountOverride, StateOverride};
 use alloy::rpc::types::{BlockOverrides, TransactionRequest as RpcRequest};
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{Address, B256, Bytes, U256};
 use futures::FutureExt;
 use serde_json::Value;
 
@@ -22,6 +23,9 @@ const DEFAULT_TIP: u128 = 1_000_000_000;
 
 /// How long a suggested priority fee is reused if no block arrives.
 const TIP_TTL: Duration = Duration::from_secs(30);
+
+/// The gas of a call that its sender's real balance must cover.
+const FUNDED_CALL_GAS: u64 = 2_000_000;
 
 impl EthereumChain {
     /// Simulates a transaction, and reads what is needed to choose its fees.
@@ -107,6 +111,33 @@ impl EthereumChain {
     pub async fn balance_needed(&self, gas_used: u64) -> Result<U256, Error> {
         let price = self.price().await?;
         Ok(Fees::for_base_fee(price.base_fee, price.tip).max_cost(gas_limit(gas_used)))
+    }
+
+    /// Returns the gas limit and the fees that a transaction would be signed with now. Fails like [`Chain::prepare`].
+    #[eigenshift_env::boxed]
+    pub async fn gas_and_fees(&self, from: Address, request: &TransactionRequest) -> Result<(u64, Fees), Error> {
+        self.fresh_head().await?;
+        let (payment, price) = self.quote(from, request, 0).await?;
+        let bid = Bid { max_fee_per_gas: Some(self.max_fee_per_gas), ..Bid::default() };
+        Ok((payment.gas, bid.offer(price, payment)?))
+    }
+
+    /// Simulates a transaction on the latest block, with a gas price. Without one, many endpoints show the contract a base
+    /// fee of zero. The sender needs no ether, unless the endpoint cannot override a balance.
+    #[eigenshift_env::boxed]
+    pub async fn call_at_gas_price(&self, from: Address, request: &TransactionRequest) -> Result<Bytes, Error> {
+        // A block with a higher base fee may arrive first.
+        let gas_price = Some(self.price().await?.total().saturating_mul(2));
+        let priced = RpcRequest { from: Some(from), gas_price, ..rpc_request(request) };
+        let funded = AccountOverride { balance: Some(U256::from(u128::MAX)), ..AccountOverride::default() };
+        let call = self.provider.call(priced.clone()).block(BlockId::latest());
+        match call.overrides(StateOverride::from_iter([(from, funded)])).await.map_err(simulation_error) {
+            Err(Error::Refused { .. }) => {
+                let call = self.provider.call(RpcRequest { gas: Some(FUNDED_CALL_GAS), ..priced });
+                call.block(BlockId::latest()).await.map_err(simulation_error)
+            }
+            output => output,
+        }
     }
 
     pub(super) async fn sign_bumped(

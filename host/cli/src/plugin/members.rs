@@ -22,6 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct View {
     pub service: Service,
     pub cluster_id: ClusterId,
+    pub leader: Option<NodeId>,
     pub members: Vec<MemberView>,
     pub settings: Option<SettingsView>,
     pub start_block: Option<u64>,
@@ -63,6 +64,7 @@ pub(crate) struct MemberView {
     pub node: NodeId,
     pub operator: Option<Address>,
     pub down: bool,
+    pub stake_percent: Option<u8>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -24,7 +24,7 @@ use clap::Subcommand;
 use eigenshift_devkit::author::{self, AuthorCommand};
 
 pub(crate) use self::error::PluginError;
-pub(crate) use self::members::{Members, View};
+pub(crate) use self::members::{Members, Replies, View};
 use crate::client::AvsArgs;
 use crate::{CliError, avs};
 

@@ -2,7 +2,9 @@
 
 use clap::Args;
 use eigenshift_engine::avs::questions::Lookup;
-use eigenshift_engine::status::Explanation;
+use eigenshift_engine::status::{Explanation, QuestionRow};
+use eigenshift_release::Descriptor;
+use eigenshift_types::B256;
 use futures::future::join_all;
 use serde_json::json;
 
@@ -26,10 +28,21 @@ pub struct ExplainArgs {
     json: bool,
 }
 
+fn route(subject: Lookup) -> String {
+    format!("questions/explain?question={subject}")
+}
+
+/// Returns what most members report about the question in a transaction. None if they do not reply, or do not know it.
+pub(crate) async fn row_of(descriptor: &Descriptor, tx: B256) -> Option<QuestionRow> {
+    let source = Source::of(descriptor).await.ok()?;
+    let attempts = source.ask::<Explanation>(&route(Lookup::Transaction(tx))).await;
+    Some(source.choose(attempts).ok()?.0.story?.question)
+}
+
 pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
     let subject = args.question;
     let source = Source::open(&args.source).await?;
-    let mut attempts = source.ask::<Explanation>(&format!("questions/explain?question={subject}")).await;
+    let mut attempts = source.ask::<Explanation>(&route(subject)).await;
     let is_legacy = is_unsupported(&attempts);
     if is_legacy {
         let replies = source.members.iter().map(|(url, view)| legacy::explain(&source, url, view, subject));

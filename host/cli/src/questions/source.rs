@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_env::Env;
+use eigenshift_release::Descriptor;
 use eigenshift_service::diagnosis::excerpt;
 use eigenshift_service::replies::most_common;
 use eigenshift_types::Service;
@@ -31,10 +32,14 @@ pub struct QuestionSourceArgs {
     pub(super) avs: AvsArgs,
 }
 
+/// Quotes a word for a shell.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 impl QuestionSourceArgs {
     /// These options as a shell command needs them in any folder.
     pub(super) fn for_shell(&self) -> String {
-        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let file = |path: &Path| quoted(&absolute(path).unwrap_or_else(|_| path.to_owned()).to_string_lossy());
         match (&self.descriptor, &self.avs.avs) {
             (Some(url), _) if url.contains("://") => format!("--for {}", quoted(url)),
@@ -62,16 +67,20 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) async fn open(args: &QuestionSourceArgs) -> Result<Self, CliError> {
-        let http = HttpClient::new(&Env::real());
         let Some(descriptor) = &args.descriptor else {
             let (node, avs) = args.avs.connect()?;
             let view: View = node.get(&format!("/v1/avs/{avs}/status")).await?;
             let service = view.service.clone();
             let members = vec![(format!("http://{}", node.config.node.http), view)];
+            let http = HttpClient::new(&Env::real());
             return Ok(Self { service, members, is_own_node: true, failures: Vec::new(), listed: 1, http });
         };
-        let descriptor = join::read_descriptor(descriptor).await?;
-        let listed = Members::of(&descriptor);
+        Self::of(&join::read_descriptor(descriptor).await?).await
+    }
+
+    pub(super) async fn of(descriptor: &Descriptor) -> Result<Self, CliError> {
+        let http = HttpClient::new(&Env::real());
+        let listed = Members::of(descriptor);
         let replies = listed.ask().await;
         if replies.views.is_empty() {
             let unreachable = PluginError::NoMember { replies: replies.summary() };

@@ -3,16 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_config::parse_address;
-use eigenshift_env::Env;
-use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_team::Delivered;
 use eigenshift_team::rewards::{self, Day, Participation, Plan, PlanFile, Request, Submitted, Weighting};
 use eigenshift_types::Address;
 use tokio::task::block_in_place;
 
 use super::args::{DeliveryArgs, TeamArgs};
+use crate::rpc::connect;
 use crate::{CliError, say};
 
 #[derive(Subcommand, Debug)]
@@ -130,14 +128,6 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     print(&plan);
     say(&format!("verified: the chains give the same bytes; on chain, its description is \"{}\"", plan.description()));
     Ok(())
-}
-
-/// The URL is parsed here, because clap would repeat an invalid one, which may hold an access key.
-async fn connect(url: &str) -> Result<EthereumChain, CliError> {
-    let url: RpcUrl = url.parse()?;
-    let proxies = Proxies::from_variables(proxy::variable).map_err(|why| Error::Unusable(why.to_string()))?;
-    let options = EthereumOptions { proxies, ..EthereumOptions::default() };
-    Ok(EthereumChain::connect(&url, options, &Env::real()).await?)
 }
 
 async fn submit(args: &SubmitArgs) -> Result<(), CliError> {

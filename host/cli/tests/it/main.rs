@@ -8,6 +8,7 @@
 )]
 
 mod applications;
+mod ask;
 mod author;
 mod changes;
 mod channels;

@@ -49,6 +49,7 @@ mod verdict;
 
 use clap::Subcommand;
 
+pub use contract::{ArgumentError, encode_words};
 pub use error::AuthorError;
 pub use hosts::RecordedHosts;
 pub use inspect::{InspectOptions, UnknownImport, parse_import, show_component};

@@ -79,6 +79,15 @@ pub(super) fn encode(params: &[Param], values: &[Value], names: &Names) -> Resul
     Ok(tuple(params, values, names)?.abi_encode_params())
 }
 
+/// Encodes one command-line word for each parameter. A string is taken as it is, and no word stands for an address.
+pub fn encode_words(params: &[Param], words: &[String]) -> Result<Vec<u8>, ArgumentError> {
+    let values: Vec<Value> = words.iter().cloned().map(Value::String).collect();
+    encode(params, &values, &Names(BTreeMap::new())).map_err(|error| match error {
+        ArgumentError::UnknownName { word, .. } => ArgumentError::Type { value: word, expected: "address".to_owned() },
+        other => other,
+    })
+}
+
 /// Encodes values that are separated by commas.
 pub(super) fn encode_text(params: &[Param], text: &str, names: &Names) -> Result<Vec<u8>, ArgumentError> {
     if params.len() == 1 {
