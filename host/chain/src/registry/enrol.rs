@@ -7,7 +7,7 @@ use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_bls::{ContractKey, PublicKey, SecretKey, Signature};
 use eigenshift_types::OperatorId;
 
-use super::{REGISTERED, read};
+use super::{KeyProof, REGISTERED, read};
 use crate::{Chain, Error, TransactionRequest};
 
 pub(super) mod abi {
@@ -156,8 +156,25 @@ impl<'a> Coordinator<'a> {
         socket: &str,
         quorums: &[u8],
     ) -> Result<TransactionRequest, Error> {
+        let proof = self.prove_key(operator, key).await?;
+        self.register_proven(operator, &proof, socket, quorums)
+    }
+
+    /// Signs the registration of a BLS key for this operator.
+    pub async fn prove_key(&self, operator: Address, key: &SecretKey) -> Result<KeyProof, Error> {
         let digest = self.query(self.address, abi::calculatePubkeyRegistrationMessageHashCall { operator }).await?;
-        let points = (key.sign(digest), key.contract_key(), key.public_key());
+        Ok(KeyProof::new(key, digest))
+    }
+
+    /// Like [`Self::register`], without the secret key.
+    pub fn register_proven(
+        &self,
+        operator: Address,
+        key: &KeyProof,
+        socket: &str,
+        quorums: &[u8],
+    ) -> Result<TransactionRequest, Error> {
+        let points = (key.signature, key.key, key.public);
         let (Signature::Bn254(proof), ContractKey::Bn254(g1), PublicKey::Bn254(g2)) = points else {
             return Err(Error::InvalidInput("EigenLayer's middleware supports only BN254 keys".to_owned()));
         };

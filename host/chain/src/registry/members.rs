@@ -5,12 +5,12 @@
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_bls::{ContractKey, SecretKey};
+use eigenshift_bls::{ContractKey, PublicKey, Scheme, SecretKey, Signature};
 use eigenshift_types::{OperatorId, Stake, TableRegistry};
 
 use super::enrol::{abi as core, become_operator};
 use super::table::{self, Table};
-use super::{ecdsa, operator_set as abi, read};
+use super::{KeyProof, ecdsa, operator_set as abi, read};
 use crate::{Chain, Error, Signer, TransactionRequest, Wallet};
 
 /// `CurveType.ECDSA` of `KeyRegistrar`.
@@ -163,33 +163,52 @@ impl<'a> OperatorSetContracts<'a> {
 
     /// The transaction that registers the operator's key for the set. EigenLayer accepts each key only once, for one operator and one set.
     pub async fn register_key(&self, operator: Address, key: &SecretKey) -> Result<TransactionRequest, Error> {
-        let key = match key {
-            SecretKey::Bn254(key) => key,
-            SecretKey::Ecdsa(key) => {
-                return self.register_ecdsa_key(operator, &Wallet::from_bytes(&key.to_bytes())?).await;
-            }
-            SecretKey::Bls12381(_) => {
-                return Err(Error::InvalidInput("operator tables support only BN254 and ECDSA keys".to_owned()));
-            }
-        };
-        let key_data = Bytes::from([&key.g1().encode()[..], &key.g2().encode()].concat());
-        let set = self.abi_set();
-        let data = key_data.clone();
-        let digest = abi::getBN254KeyRegistrationMessageHashCall { operator, set, keyData: data };
-        let signature = Bytes::copy_from_slice(&key.sign(self.query(self.key_registrar, digest).await?).encode());
-        let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: key_data, signature };
-        Ok(TransactionRequest::call(self.key_registrar, call.abi_encode()))
+        let proof = self.prove_key(operator, key).await?;
+        Ok(self.register_proven_key(operator, &proof))
     }
 
     /// Like [`Self::register_key`], for an ECDSA key that may be in a remote signer.
     pub async fn register_ecdsa_key(&self, operator: Address, key: &dyn Signer) -> Result<TransactionRequest, Error> {
+        let proof = self.prove_ecdsa_key(operator, key).await?;
+        Ok(self.register_proven_key(operator, &proof))
+    }
+
+    /// Like [`Self::register_key`], without the secret key.
+    #[must_use]
+    pub fn register_proven_key(&self, operator: Address, proof: &KeyProof) -> TransactionRequest {
+        let data = key_data(&proof.key, &proof.public);
+        let signature = proof.signature.encode();
+        let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: data, signature };
+        TransactionRequest::call(self.key_registrar, call.abi_encode())
+    }
+
+    /// Signs the registration of a key for this operator and this set.
+    pub async fn prove_key(&self, operator: Address, key: &SecretKey) -> Result<KeyProof, Error> {
+        match key {
+            SecretKey::Bn254(_) => {
+                let data = key_data(&key.contract_key(), &key.public_key());
+                let call = abi::getBN254KeyRegistrationMessageHashCall { operator, set: self.abi_set(), keyData: data };
+                Ok(KeyProof::new(key, self.query(self.key_registrar, call).await?))
+            }
+            SecretKey::Ecdsa(key) => {
+                let wallet = Wallet::from_bytes(&key.to_bytes())?;
+                self.prove_ecdsa_key(operator, &wallet).await
+            }
+            SecretKey::Bls12381(_) => {
+                Err(Error::InvalidInput("operator tables support only BN254 and ECDSA keys".to_owned()))
+            }
+        }
+    }
+
+    /// Like [`Self::prove_key`], for an ECDSA key that may be in a remote signer.
+    pub async fn prove_ecdsa_key(&self, operator: Address, key: &dyn Signer) -> Result<KeyProof, Error> {
         let TableRegistry { avs, id, .. } = self.operator_set;
-        let registration = abi::ECDSAKeyRegistration { operator, avs, operatorSetId: id, keyAddress: key.address() };
+        let address = key.address();
+        let registration = abi::ECDSAKeyRegistration { operator, avs, operatorSetId: id, keyAddress: address };
         let message = ecdsa::typed_message(self.source, self.key_registrar, &registration, self.at).await?;
-        let signature = key.sign(&message).await?.as_bytes().into();
-        let key_data = Bytes::copy_from_slice(key.address().as_slice());
-        let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: key_data, signature };
-        Ok(TransactionRequest::call(self.key_registrar, call.abi_encode()))
+        let bytes = key.sign(&message).await?.as_bytes();
+        let signature = Signature::decode(Scheme::Ecdsa, &bytes).map_err(|error| Error::Signer(error.to_string()))?;
+        Ok(KeyProof { key: ContractKey::Ecdsa(address), public: PublicKey::Ecdsa(address), signature })
     }
 
     /// The transaction that allocates `percent` of the operator's stake in each of the set's strategies to the set. The AVS
@@ -222,6 +241,14 @@ impl<'a> OperatorSetContracts<'a> {
         let params =
             core::DeregisterParams { operator, avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id] };
         TransactionRequest::call(self.allocation_manager, core::deregisterFromOperatorSetsCall { params }.abi_encode())
+    }
+}
+
+/// Encodes a key for the `KeyRegistrar`: an ECDSA key's address, or both points of a BLS key.
+fn key_data(key: &ContractKey, public: &PublicKey) -> Bytes {
+    match key {
+        ContractKey::Ecdsa(_) => key.encode(),
+        _ => Bytes::from([key.encode().to_vec(), public.encode().to_vec()].concat()),
     }
 }
 

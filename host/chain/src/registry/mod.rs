@@ -20,6 +20,7 @@ pub mod members;
 mod middleware;
 mod operator_set;
 pub mod permissions;
+mod proof;
 pub mod slashing;
 pub mod stake;
 pub mod stake_enrol;
@@ -37,6 +38,7 @@ use eigenshift_bls::{ContractKey, Curve, PublicKey, Signature};
 use eigenshift_types::{BlockRef, OperatorSet, Registry, Stake};
 use serde::Deserialize;
 
+pub use self::proof::KeyProof;
 use crate::{Chain, Error};
 
 /// Maximum number of operators in one set. The ledger (the Raft state machine) stores each set that a task uses.
