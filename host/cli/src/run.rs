@@ -1,6 +1,8 @@
 //! `eigenshift run`: run one node with the AVSs of its configuration.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use clap::Args;
 use eigenshift_env::Env;
@@ -13,7 +15,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::avs::{POLL_INTERVAL, say_start_block};
 use crate::shutdown::Shutdown;
-use crate::{CliError, systemd};
+use crate::{CliError, doctor, systemd};
+
+/// How long `--doctor` waits for an AVS that does not join its cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Lets a new member catch up before `--doctor` examines it.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
@@ -24,6 +31,9 @@ pub struct RunArgs {
     /// starts, including that node's restarts.
     #[arg(long, alias = "found", value_name = "ID")]
     pub bootstrap: Vec<AvsId>,
+    /// Show the findings of `doctor` once this AVS has joined its cluster. `avs join` ends with this.
+    #[arg(long, value_name = "ID", hide = true)]
+    pub doctor: Option<AvsId>,
 }
 
 /// Why `eigenshift run` cannot start the node.
@@ -58,6 +68,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         () = shutdown.begun() => None,
         () = reload_on_hangups(hangups, reloader.as_ref()) => None,
         () = print_start_blocks(&node, args.bootstrap) => None,
+        () = examine_once_joined(&node, args.doctor, &args.config) => None,
     };
     if matches!(exit_error, Some(ServiceError::Fatal(_))) {
         shutdown.begin();
@@ -82,6 +93,23 @@ async fn print_start_blocks(node: &Node, mut avss: Vec<AvsId>) {
             let _ = std::thread::Builder::new().name("output".to_owned()).spawn(move || say_start_block(&avs, block));
             false
         });
+    }
+    std::future::pending().await
+}
+
+/// Runs `doctor` in another process, once the AVS has a cluster or has failed to get one. Never returns.
+async fn examine_once_joined(node: &Node, avs: Option<AvsId>, config: &Path) {
+    if let (Some(avs), Ok(program)) = (avs, std::env::current_exe()) {
+        let clock = Env::real().clock;
+        let deadline = clock.monotonic() + JOIN_TIMEOUT;
+        let has_joined = || node.running(&avs).is_some_and(|handle| handle.read(|state| state.cluster.is_some()));
+        while !has_joined() && clock.monotonic() < deadline {
+            clock.sleep(POLL_INTERVAL).await;
+        }
+        clock.sleep(CATCH_UP_DELAY).await;
+        let config = config.to_owned();
+        let examine = move || doctor::run_after_join(Command::new(program), &config);
+        let _ = std::thread::Builder::new().name("doctor".to_owned()).spawn(examine);
     }
     std::future::pending().await
 }

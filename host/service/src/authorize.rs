@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use eigenshift_chain::Chain;
 use eigenshift_chain::registry::permissions;
 use eigenshift_env::Env;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
@@ -16,6 +17,8 @@ use crate::config::{AvsConfig, NodeConfig};
 use crate::operator::connect_source;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
+/// Members accept an authorization for seven days. The last one is left for the join itself.
+const MAX_DRAFT_AGE_SECS: u64 = 6 * 24 * 3600;
 
 /// Why the command cannot write or sign a join authorization.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +57,7 @@ const MESSAGE_FIELDS: [(&str, &str, &str); 10] = [
 ];
 
 /// Returns the argument of `eth_signTypedData_v4`, with an additional `signature` field if a signature is given.
-fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
+pub(crate) fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
     let sources = [json!(join), json!({ "name": "EigenShift", "version": "1" })];
     let types = |fields: &[(&str, &str, &str)]| {
         fields.iter().map(|(name, kind, _)| json!({ "name": name, "type": kind })).collect::<Value>()
@@ -160,6 +163,14 @@ pub fn fitting(node: &NodeConfig, path: &Path, is_bootstrap: bool) -> Result<Opt
     let urls = node.urls();
     let fits = join.raft_url == urls.raft && join.http_url == urls.http && (join.issuer == NodeId(0)) == is_bootstrap;
     Ok(fits.then_some(join))
+}
+
+/// Whether an unsigned authorization must be replaced: it is about to expire, or a reorg has removed its block.
+pub async fn is_outdated(chain: &dyn Chain, join: &Join) -> Result<bool, ServiceError> {
+    let now = chain.head().await?.timestamp;
+    // An endpoint that lacks the block may be lagging.
+    let Some(header) = chain.header_by_number(join.block.number).await? else { return Ok(false) };
+    Ok(header.block != join.block || now.saturating_sub(header.timestamp) > MAX_DRAFT_AGE_SECS)
 }
 
 /// Verifies a wallet's signature, and adds it to the file.

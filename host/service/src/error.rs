@@ -7,6 +7,7 @@ use crate::join::JoinError;
 use crate::keys::KeyError;
 use crate::operator::{NotYet, OperatorError};
 use crate::transactions::SendingError;
+use crate::wallet::WalletError;
 
 /// Why a configured node cannot start, register or join.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +31,8 @@ pub enum ServiceError {
     Transaction(#[from] SendingError),
     #[error("{code}: {0}", code = .0.code())]
     Join(#[from] JoinError),
+    #[error("{code}: {0}", code = .0.code())]
+    Wallet(#[from] WalletError),
     #[error("{code}: {0}", code = .0.code())]
     Release(#[from] eigenshift_release::ReleaseError),
     #[error("{code}: {0}", code = .0.code())]

@@ -46,6 +46,7 @@
 //! - `channel`: follows each AVS's release channel.
 //! - [`logs`]: the log filter, each AVS's recent lines, and the audit trail.
 //! - [`join`]: reviews an AVS's descriptor. [`operator`]: registration. [`authorize`]: join authorizations.
+//! - [`wallet`]: registers, funds and authorizes on the machine that has the operator's wallet.
 //! - [`transactions`]: sends an operator's or a team's transactions, or formats them for a wallet.
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
 //! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
@@ -86,6 +87,7 @@ mod run;
 mod source_chains;
 pub mod steps;
 pub mod transactions;
+pub mod wallet;
 
 pub use applications::Reloader;
 pub use error::ServiceError;

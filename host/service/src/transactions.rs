@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use eigenshift_chain::deploy::send_and_wait;
-use eigenshift_chain::{Chain, Error, EthereumChain, Signer, TransactionRequest};
+use eigenshift_chain::{Chain, Error, EthereumChain, Receipt, Signer, TransactionRequest};
 use eigenshift_env::Env;
 use eigenshift_types::{Address, B256};
 
@@ -82,6 +82,23 @@ pub async fn send(
         Err(Error::Timeout { .. }) => return Err(SendingError::NotMined(transaction.hash)),
         receipt => receipt?,
     };
+    wait_for_effects(env, chain, &receipt).await
+}
+
+/// Waits until the endpoint shows the effects of a transaction that another program has broadcast. Returns its hash.
+pub(crate) async fn wait_for_transaction(env: &Env, chain: &dyn Chain, tx: B256) -> Result<B256, SendingError> {
+    let deadline = env.clock.monotonic() + TRANSACTION_TIMEOUT;
+    while env.clock.monotonic() < deadline {
+        match chain.receipt(tx).await {
+            Ok(Some(receipt)) => return wait_for_effects(env, chain, &receipt).await,
+            Err(error) if !error.is_transient() => return Err(error.into()),
+            _ => env.clock.sleep(RETRY_INTERVAL).await,
+        }
+    }
+    Err(SendingError::NotMined(tx))
+}
+
+async fn wait_for_effects(env: &Env, chain: &dyn Chain, receipt: &Receipt) -> Result<B256, SendingError> {
     if !receipt.success {
         return Err(Error::TransactionFailed(receipt.tx).into());
     }

@@ -2,7 +2,8 @@
 
 mod report;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use clap::Args;
 use eigenshift_env::files::{create_private, file_io_error};
@@ -20,6 +21,17 @@ pub struct DoctorArgs {
     /// contains no keys, passwords or access keys.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
+}
+
+/// Shows the findings at the end of `avs join`, which they do not fail. `program` is this one, as the node's user. Blocks.
+pub fn run_after_join(mut program: Command, config: &Path) {
+    println!("Checking the node, as `eigenshift doctor` does:");
+    let status = program.args(["doctor", "--config"]).arg(config).stdin(Stdio::null()).stderr(Stdio::null()).status();
+    if status.is_ok_and(|status| status.success()) {
+        println!("No check has failed.");
+    } else {
+        println!("Apply the fixes above, and check again: eigenshift doctor --config {}", config.display());
+    }
 }
 
 pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {

@@ -10,6 +10,7 @@ use eigenshift_service::config::{AddressException, ExceptionError};
 use eigenshift_service::join::ReviewOptions;
 use eigenshift_types::{Address, B256};
 
+use super::host::Host;
 use crate::client::NodeArgs;
 use crate::operator::DelegateArgs;
 use crate::provided::ProvidedArgs;
@@ -52,6 +53,9 @@ pub struct JoinArgs {
     /// If the node does not run, print the command that starts it instead of running it in the foreground.
     #[arg(long)]
     pub(super) no_run: bool,
+    /// Skip the checks of `eigenshift doctor` at the end.
+    #[arg(long)]
+    pub(super) no_doctor: bool,
     #[command(flatten)]
     pub(super) provided: ProvidedArgs,
     /// A contract that the plugin may call, if its avs.toml leaves the choice to the operator. May be repeated.
@@ -125,6 +129,13 @@ impl JoinArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "For a new node")]
 pub struct NodeFlags {
+    /// Name or IP address at which the other members reach this machine. It gives both URLs. With a loopback address, the node listens
+    /// only there.
+    #[arg(long, value_name = "HOST", value_parser = Host::parse, conflicts_with_all = ["raft_url", "http_url", "outbound_only"])]
+    pub(super) host: Option<Host>,
+    /// Add this to the default ports 7100, 8100 and 7190, to run several nodes on one machine. [default: 0]
+    #[arg(long, value_name = "NUMBER", value_parser = number_parser(0_u16, Some(89)))]
+    pub(super) port_offset: Option<u16>,
     /// URL at which the other members reach the Raft listener, like https://node.example.org:7100.
     #[arg(long, value_name = "URL", value_parser = raft_url)]
     pub(super) raft_url: Option<String>,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +19,7 @@ use super::args::JoinArgs;
 use crate::{CliError, keys};
 
 pub(super) const AUTHORIZATION: &str = "join.json";
+pub(super) const WALLET: &str = "wallet.json";
 pub(super) const COMPONENT: &str = "plugin.wasm";
 pub(super) const MANIFEST: &str = "avs.toml";
 pub(super) const SENDER_KEY: &str = "sender.key";
@@ -86,7 +87,10 @@ impl Folder {
         user: Option<NodeUser>,
     ) -> Result<(), CliError> {
         if !self.path.exists() {
-            fs::create_dir_all(&self.path).map_err(|error| file_io_error(&self.path, &error))?;
+            // A missing folder of the configuration is private, unless another user runs the node.
+            let mode = if user.is_some() { 0o755 } else { 0o700 };
+            let created = fs::DirBuilder::new().recursive(true).mode(mode).create(&self.path);
+            created.map_err(|error| file_io_error(&self.path, &error))?;
             set_mode(&self.path, 0o755)?;
         }
         self.write_public(COMPONENT, bundle.component())?;

@@ -2,14 +2,15 @@
 //!
 //! Joining has two halves, and saving the `[[avs]]` section separates them. Before that, `review` checks the descriptor against the chain,
 //! the release and a member, `consent` asks the operator, `section` composes the configuration, and `files` writes the plugin and the keys.
-//! Afterwards, `enter` registers the operator, obtains the join authorization, and starts the AVS. It reads only the configuration, the
-//! chain and the data directory, so an interrupted command continues there, and a changed descriptor grants nothing.
+//! Afterwards, `enter` writes the wallet file, waits for the registration and the join authorization, and starts the AVS. It reads only the
+//! configuration, the chain and the data directory, so an interrupted command continues there, and a changed descriptor grants nothing.
 
 mod args;
 mod consent;
 mod describe;
 mod enter;
 mod files;
+mod host;
 mod section;
 
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Composes the `[[avs]]` section and `[node]` from the descriptor, the release and the flags. Writes nothing.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use eigenshift_config::toml::from_str;
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
@@ -17,6 +17,10 @@ use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, Value, value};
 use super::args::{JoinArgs, NodeFlags};
 use super::files::{self, Folder};
 use crate::CliError;
+
+const RAFT_PORT: u16 = 7100;
+const HTTP_PORT: u16 = 8100;
+const ADMIN_PORT: u16 = 7190;
 
 fn list<T: ToString>(values: impl IntoIterator<Item = T>) -> Item {
     value(values.into_iter().map(|text| text.to_string()).collect::<Array>())
@@ -160,7 +164,7 @@ impl Section {
             || (node.http_url.is_none() && node.http.ip().is_unspecified());
         if lacks_url {
             return Err(flags_error(
-                "say how other members reach this node: give --raft-url and --http-url, or --outbound-only",
+                "say how other members reach this node: give --host, or --raft-url and --http-url, or --outbound-only",
             )
             .into());
         }
@@ -178,18 +182,29 @@ fn set_node(document: &mut Document, flags: &NodeFlags) -> Result<(), CliError> 
     let before = document.text();
     let address = |address: Option<SocketAddr>| address.map(|address| Value::from(address.to_string()));
     let is_outbound = flags.outbound_only || document.has_node_key("outbound-only");
+    let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    let listen = flags.host.as_ref().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |host| host.listen);
+    let default_address = |ip: IpAddr, port: u16| SocketAddr::new(ip, port + flags.port_offset.unwrap_or(0));
+    let raft = default_address(listen, RAFT_PORT);
+    let http = default_address(if is_outbound { loopback } else { listen }, HTTP_PORT);
+    let configured = document.parse().ok().map(|config| config.node);
+    let url = |scheme: &str, listener: SocketAddr| {
+        flags.host.as_ref().map(|host| format!("{scheme}://{}:{}", host.name, listener.port()))
+    };
+    let raft_url = url("https", flags.raft.or(configured.as_ref().map(|node| node.raft)).unwrap_or(raft));
+    let http_url = url("http", flags.http.or(configured.as_ref().map(|node| node.http)).unwrap_or(http));
     let keys = [
-        ("data-dir", flags.data_dir.as_deref().map(path_value).transpose()?, Some("data")),
-        ("raft", address(flags.raft), (!is_outbound).then_some("0.0.0.0:7100")),
-        ("http", address(flags.http), Some(if is_outbound { "127.0.0.1:8100" } else { "0.0.0.0:8100" })),
-        ("admin", address(flags.admin), Some("127.0.0.1:7190")),
-        ("raft-url", flags.raft_url.as_deref().map(Value::from), None),
-        ("http-url", flags.http_url.as_deref().map(Value::from), None),
+        ("data-dir", flags.data_dir.as_deref().map(path_value).transpose()?, Some(Value::from("data"))),
+        ("raft", address(flags.raft), address((!is_outbound).then_some(raft))),
+        ("http", address(flags.http), address(Some(http))),
+        ("admin", address(flags.admin), address(Some(default_address(loopback, ADMIN_PORT)))),
+        ("raft-url", flags.raft_url.clone().or(raft_url).map(Value::from), None),
+        ("http-url", flags.http_url.clone().or(http_url).map(Value::from), None),
         ("outbound-only", flags.outbound_only.then(|| Value::from(true)), None),
     ];
     for (key, given, default) in keys {
         let default = default.filter(|_| !is_in_use && !document.has_node_key(key));
-        if let Some(value) = given.or(default.map(Value::from)) {
+        if let Some(value) = given.or(default) {
             document.set_node_key(key, value);
         }
         if is_in_use && document.text() != before {
@@ -296,6 +311,28 @@ mod tests {
         assert_eq!(source_chains(&flags).unwrap().iter().map(summary).collect::<Vec<_>>(), [(1, 1), (10, 2)]);
         let error = source_chains(&["https://a.example/?key=s3cr3t".to_owned()]).unwrap_err();
         assert!(error.code() == "join-flags" && !error.to_string().contains("s3cr3t"), "{error}");
+    }
+
+    #[test]
+    fn a_host_gives_both_urls_with_the_ports_of_the_listeners() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            flags: NodeFlags,
+        }
+        let folder = tempfile::tempdir().unwrap();
+        for (line, expected) in [
+            ("--host a.example", "0.0.0.0:7100 https://a.example:7100 http://a.example:8100 7190"),
+            ("--host ::1 --port-offset 2", "[::1]:7102 https://[::1]:7102 http://[::1]:8102 7192"),
+            ("--host a.example --raft 10.0.0.1:9", "10.0.0.1:9 https://a.example:9 http://a.example:8100 7190"),
+        ] {
+            let Line { flags } = clap::Parser::try_parse_from(["join"].into_iter().chain(line.split(' '))).unwrap();
+            let mut document = Document::open(&folder.path().join("node.toml")).unwrap();
+            set_node(&mut document, &flags).unwrap();
+            let node = document.parse().unwrap().node;
+            let urls = [node.raft_url.unwrap(), node.http_url.unwrap()].join(" ");
+            assert_eq!(format!("{} {urls} {}", node.raft, node.admin.unwrap().port()), expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `eigenshift operator`: register the configured operator with EigenLayer and with its AVS.
 
+mod sign;
 mod status;
 
 use std::path::PathBuf;
@@ -35,6 +36,9 @@ pub enum OperatorCommand {
         #[command(flatten)]
         delivery: DeliveryArgs,
     },
+    /// On your wallet's machine: register the operator, fund its sender and authorize its node, as the wallet file of `avs join` asks.
+    /// Shows everything first. Safe to repeat: it does only what is missing.
+    Sign(sign::SignArgs),
     /// Write this node's join authorization for your wallet to sign, or add the signature to it.
     #[command(alias = "statement")]
     Authorize(authorize::AuthorizeArgs),
@@ -175,6 +179,7 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
             }
             Ok(())
         }
+        OperatorCommand::Sign(args) => sign::run(args).await,
         OperatorCommand::Authorize(args) => authorize::run(args).await,
         OperatorCommand::Deregister { step: args, from } => {
             let config = args.operator.config.clone();

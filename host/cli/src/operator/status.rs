@@ -74,13 +74,14 @@ async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<()
 pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     let account = operator.wallet.address();
     say(&format!("operator  {account}"));
-    if let Some(key) = operator.key.address() {
+    if let Some(key) = operator.key.contract_key().address() {
         say(&format!("signing key  {key}"));
     }
     // Operators often register before they create the sender's key.
     let separate_sender = tokio::task::block_in_place(|| keys::open_sender(&operator.avs))
         .map(|sender| sender.map(|sender| sender.address()));
-    let mut used_keys = vec![Key::Operator(account), operator.key.role()];
+    let mut used_keys = vec![Key::Operator(account)];
+    used_keys.extend(operator.key.role());
     if let Ok(separate_sender) = &separate_sender {
         used_keys.extend(separate_sender.map(Key::Sender));
         let sender = separate_sender.unwrap_or(account);

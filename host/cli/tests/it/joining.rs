@@ -6,7 +6,7 @@ use std::process::Command;
 
 use eigenshift_bls::Curve;
 use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
-use eigenshift_chain::{TransactionRequest, Wallet, registry};
+use eigenshift_chain::{Chain, TransactionRequest, Wallet, registry};
 use eigenshift_node::local::{deploy_registry, setup};
 use eigenshift_release::Release;
 use eigenshift_testing::docs::output::assert_shown;
@@ -14,7 +14,7 @@ use eigenshift_testing::process::{Finished, Running, finish, free_port, share_co
 use eigenshift_testing::registry::Server;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{components, root};
-use eigenshift_types::{Address, B256, Bundle, Service, Stake, sha256};
+use eigenshift_types::{Address, B256, Bundle, Service, Stake, U256, sha256};
 
 use crate::machines::AvsTestbed;
 use crate::operators::{printed, write};
@@ -175,7 +175,7 @@ async fn bad_input_is_refused_before_any_write() {
     // Consent covers the descriptor and the release.
     let said = machine.join(&good, &[&bootstrap[..], &["--check"]].concat()).success();
     assert!(said.contains("the import log") && said.contains(&publisher().address().to_string()), "{said}");
-    assert_shown(&guide(), "--check", &said);
+    assert_shown(&guide(), "--allocate", &said);
     let accept = [&bootstrap[..], &["--accept", shown(&said, "digest").unwrap()]].concat();
     let wider = team.publish(&publisher(), team.service(), "imports = [\"log\", \"chain\"]");
     for changed in [with("events-only = true"), team.descriptor(&wider)] {
@@ -232,7 +232,7 @@ async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itsel
     let describe_with = |more: &[&str]| finish(machine.command(&describe).args(more), STEP_TIMEOUT);
     let described = |_: &str| Some(describe_with(&[])).filter(|done| done.out.contains(&machine.url));
     let published = team.wait_for(&machine, &mut join, described).out;
-    assert_shown(&guide(), "--allocate", &machine.read("log"));
+    assert_shown(&guide(), "--accept", &machine.read("log"));
     assert!(written() == before, "the second run changed the configuration or a key");
     assert!(published.contains("cluster-id") && published.contains("first-bundle"), "{published}");
 
@@ -267,6 +267,64 @@ async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itsel
         second.refuses(&following(&untrusted), &LOOPBACK, "release-untrusted");
         second.refuses(&following(&channel), &flags, code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wallet_step_refuses_bad_input_resumes_and_pays_nothing_twice() {
+    let team = Team::new().await;
+    let account = team.operator.address();
+    let chain = &team.testbed.chain;
+    let machine = team.machine("operator");
+    let descriptor = team.descriptor(&team.release());
+    let flags = [&LOOPBACK[..], &["--bootstrap", "--no-run"]].concat();
+    let said = machine.join(&descriptor, &[&flags[..], &["--check"]].concat()).success();
+    let flags = [&flags[..], &["--accept", shown(&said, "digest").unwrap()]].concat();
+    // The operator is not admitted, so the command ends after it has written the wallet file.
+    let unadmitted = machine.join(&descriptor, &flags);
+    assert!(unadmitted.code == Some(1) && unadmitted.out.contains("eigenshift operator sign"), "{unadmitted:#?}");
+
+    let desk = team.testbed.folder.path().join("wallet");
+    fs::create_dir(&desk).unwrap();
+    let file = machine.read("squares.avs/wallet.json");
+    write(&desk, "wallet.json", &file);
+    write(&desk, "cut.json", &file[..file.len() / 2]);
+    write(&desk, "mainnet.json", &file.replace(": 31337", ": 1"));
+    write(&desk, "own.key", &hex::encode(team.operator.to_bytes().as_slice()));
+    write(&desk, "other.key", &hex::encode([3; 32]));
+    let sign = |words: &str| {
+        let line = format!("operator sign --rpc {} {words}", team.testbed.chain_node.url());
+        finish(eigenshift(&desk, line.split(' ')).env("PATH", &desk), STEP_TIMEOUT)
+    };
+    let refuses = |words: &str, code: &str| {
+        let finished = sign(words);
+        assert!(finished.code == Some(1) && finished.err.contains(code), "{code}: {finished:#?}");
+    };
+    refuses("cut.json --key own.key --yes", "wallet-file");
+    refuses("mainnet.json --key own.key --yes", "wallet-endpoint");
+    refuses("wallet.json --key other.key --yes", "wallet-other-account");
+    refuses("wallet.json --key own.key --yes --fund 5000ether", "wallet-no-funds");
+    refuses("wallet.json --key own.key --yes", "wallet-refused");
+    let by_owner = setup(chain, &team.testbed.env, &team.testbed.owner);
+    by_owner.send(team.registry, registry::allow_calldata(&[account])).await.unwrap();
+    refuses("wallet.json --key own.key", "--yes");
+    refuses("wallet.json --yes -- --ledger", "wallet-cast");
+    assert_eq!(chain.transaction_count(account).await.unwrap(), 0);
+
+    let said = sign("wallet.json --key own.key --yes").success();
+    let sender: Address = shown(&said, "sender ").unwrap().split(' ').next().unwrap().parse().unwrap();
+    let sent = chain.transaction_count(account).await.unwrap();
+    // The same state as after an interruption just before the signature.
+    write(&desk, "wallet.json", &file);
+    sign("wallet.json --key own.key --yes").success();
+    let again = sign("wallet.json --key own.key").success();
+    assert_eq!(shown(&again, "signature"), shown(&said, "signature"));
+    assert_eq!(chain.transaction_count(account).await.unwrap(), sent);
+    assert_eq!(chain.balance(sender).await.unwrap(), U256::from(5 * 10_u64.pow(16)));
+
+    // The operator has no stake, which is a finding and no failure.
+    fs::copy(desk.join("wallet.json"), machine.folder.join("squares.avs/wallet.json")).unwrap();
+    let said = machine.join(&descriptor, &flags).success();
+    assert!(said.contains("join.json is signed") && said.contains("BAD   squares stake"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,7 +35,7 @@ pub enum OperatorError {
     OtherStakeKey(Address),
     #[error(
         "a stake registry needs a signature of the operator's account besides the transaction: register with the AVS's own script and the \
-         signing key {key}, or run this command once with `operator-key`"
+         signing key {key}, or run this command once with `operator-key`, or `eigenshift operator sign` with --key"
     )]
     ConsentNeedsKey { key: Address },
     #[error(

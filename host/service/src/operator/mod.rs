@@ -3,11 +3,12 @@
 //! `register` runs the registration, for which `steps` finds the next transactions. `send` sends them, or describes them
 //! for the operator's wallet, and [`safe`] writes them to a file for a Safe multisig. `delegate` has what is special to
 //! an operator whose joins another account signs.
-//! `readiness` finds what a registered operator still lacks. `stake_registry` has what
+//! `key` proves possession of the signing key. `readiness` finds what a registered operator still lacks. `stake_registry` has what
 //! is special to an `ECDSAStakeRegistry`. `error` says why a step is not possible.
 
 mod delegate;
 mod error;
+mod key;
 mod readiness;
 mod register;
 mod risks;
@@ -21,14 +22,18 @@ use std::sync::Arc;
 
 use eigenshift_chain::{EthereumChain, Signer};
 use eigenshift_env::Env;
+use eigenshift_plugin::manifest::Receiver;
 use eigenshift_types::Address;
 
 pub use self::error::{NotYet, OperatorError};
+pub use self::key::OperatorKey;
 pub use self::readiness::Shortfall;
 pub use self::register::Registration;
+pub(crate) use self::register::TakenSteps;
 pub(crate) use self::risks::forecast;
 pub use self::risks::{Risks, risks};
-use self::steps::{NAME_SENDER, Step};
+use self::steps::Step;
+pub(crate) use self::steps::{NAME_SENDER, REGISTER};
 pub use self::steps::{PUBLISH, is_foreign_socket};
 use crate::config::{AvsConfig, NodeConfig};
 use crate::keys::{self, SigningKey};
@@ -73,7 +78,7 @@ pub struct Operator {
     pub source: EthereumChain,
     pub avs: AvsConfig,
     pub wallet: Arc<dyn Signer>,
-    pub key: SigningKey,
+    pub key: OperatorKey,
     /// Whether a registration may replace another key in a stake registry.
     pub replace_key: bool,
     /// URL that the operator publishes in the AVS's registry.
@@ -104,7 +109,7 @@ impl Operator {
             source,
             avs,
             wallet,
-            key,
+            key: OperatorKey::Held(key),
             replace_key: false,
             url,
             quorums,
@@ -116,6 +121,18 @@ impl Operator {
     pub fn sender(&self) -> Result<Arc<dyn Signer>, ServiceError> {
         let sender = tokio::task::block_in_place(|| keys::open_sender(&self.avs))?;
         Ok(sender.ok_or(OperatorError::NoSender)?)
+    }
+
+    /// Returns the service manager, and the other contracts that the configuration lets the sender call.
+    pub fn contracts(&self) -> Vec<Address> {
+        let mut contracts = vec![self.avs.service_manager];
+        for rule in &self.avs.transactions {
+            match rule.contract {
+                Receiver::Contract(address) if !contracts.contains(&address) => contracts.push(address),
+                _ => {}
+            }
+        }
+        contracts
     }
 
     /// Delivers the transactions that name the sender, for those of `contracts` that accept only named senders and do

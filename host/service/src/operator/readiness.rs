@@ -1,7 +1,5 @@
 //! What a registered operator still lacks before its node can sign responses and send transactions.
 
-use std::collections::BTreeSet;
-
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_chain::development::{self, Key, KnownKey};
 use eigenshift_chain::registry::enrol::QuorumStatus;
@@ -9,7 +7,6 @@ use eigenshift_chain::registry::members::RegistrationStatus;
 use eigenshift_chain::{Chain, registry};
 use eigenshift_ledger::settings::Settings;
 use eigenshift_plugin::inspect::inspect;
-use eigenshift_plugin::manifest::Receiver;
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{Address, Amount, Registry, Stake, U256};
 
@@ -166,13 +163,8 @@ impl Operator {
         if sender == operator {
             return Ok(Vec::new());
         }
-        let configured = self.avs.transactions.iter().filter_map(|rule| match rule.contract {
-            Receiver::Contract(contract) => Some(contract),
-            Receiver::ServiceManager | Receiver::Any => None,
-        });
-        let contracts: BTreeSet<Address> = configured.chain([self.avs.service_manager]).collect();
         let mut refusals = Vec::new();
-        for contract in contracts {
+        for contract in self.contracts() {
             let Some(named_by) = self.operator_of(contract, sender).await? else { continue };
             // The rule of `Submitters.sol`. This operator's own registration is reported separately.
             if named_by != operator && !self.is_operator(named_by).await? && !self.is_operator(sender).await? {

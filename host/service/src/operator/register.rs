@@ -25,11 +25,11 @@ pub struct Registration {
 
 /// The steps that one run of a registration has taken.
 #[derive(Default)]
-struct TakenSteps(BTreeSet<&'static str>);
+pub(crate) struct TakenSteps(BTreeSet<&'static str>);
 
 impl TakenSteps {
     /// Rejects a repeated step: it would cost gas again, and could loop forever.
-    fn add(&mut self, what: &'static str) -> Result<(), ServiceError> {
+    pub(crate) fn add(&mut self, what: &'static str) -> Result<(), ServiceError> {
         if self.0.insert(what) {
             return Ok(());
         }
@@ -72,6 +72,9 @@ impl Operator {
             }
             taken_steps.add(what)?;
             if let Err(error) = self.deliver_steps(&self.source, &steps, delivery).await {
+                if self.uses_own_wallet(what, delivery) && self.is_taken_meanwhile(what, registration).await {
+                    continue;
+                }
                 return Err(self.with_shortfall(what, error).await?);
             }
             if delivery.dry_run {
@@ -105,6 +108,14 @@ impl Operator {
             steps.iter().take_while(|step| Some(self.sending_account(step.what, delivery)) == first_sender).count();
         steps.truncate(if is_batch { count } else { 1 });
         Ok(steps)
+    }
+
+    /// A wallet that runs `eigenshift operator sign` does not wait for this command, and the simulation of a step that it has sent fails.
+    async fn is_taken_meanwhile(&self, what: &str, registration: &Registration) -> bool {
+        if wait_for_pending(&self.env, &self.source, self.wallet.address(), self.progress).await.is_err() {
+            return false;
+        }
+        self.next_delivery(registration).await.is_ok_and(|steps| steps.first().is_none_or(|step| step.what != what))
     }
 
     /// The usual reason why the middleware refuses a registration is too little stake. Adds that to the error.

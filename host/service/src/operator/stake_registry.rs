@@ -36,7 +36,7 @@ impl Operator {
     }
 
     fn signing_address(&self) -> Address {
-        self.key.address().unwrap_or_default()
+        self.key.contract_key().address().unwrap_or_default()
     }
 
     /// Does the same as `next_step` for a stake registry.

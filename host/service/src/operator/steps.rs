@@ -10,18 +10,17 @@ use eigenshift_types::{Address, Bytes, OperatorId, Registry, TableRegistry};
 
 use super::{NotYet, Operator, OperatorError, Shortfall};
 use crate::ServiceError;
-use crate::keys::SigningKey;
 
 sol! {
     function nameSubmitter(address submitter, bool allowed);
 }
 
-pub(super) const REGISTER: &str = "register with the AVS";
+pub(crate) const REGISTER: &str = "register with the AVS";
 const SET_DELAY_STEP: &str = "set the allocation delay, which EigenLayer needs before the first allocation";
 /// Describes the transaction of [`Operator::publish_request`].
 pub const PUBLISH: &str = "publish the node's URL";
 pub(super) const BECOME_OPERATOR: &str = "become an operator of EigenLayer";
-pub(super) const NAME_SENDER: &str = "name the sender";
+pub(crate) const NAME_SENDER: &str = "name the sender";
 const ALLOCATE: &str = "allocate stake to the AVS";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
@@ -101,7 +100,8 @@ impl Operator {
             // Registering also overwrites the socket of the quorums that the operator is already in.
             let is_in_use = registration_status.is_registered && is_foreign_socket(&registration_status.socket);
             let socket = if is_in_use { &registration_status.socket } else { url };
-            let request = coordinator.register(account, self.key.secret()?, socket, &missing).await?;
+            let proof = self.key_proof().await?;
+            let request = coordinator.register_proven(account, &proof, socket, &missing)?;
             return Ok(Some((REGISTER, request)));
         }
         let is_up_to_date = registration_status.socket == url || is_foreign_socket(&registration_status.socket);
@@ -147,9 +147,8 @@ impl Operator {
         if registry::is_registered(&self.source, self.avs.registry(), account, head).await? {
             return Ok(None);
         }
-        let digest = registry::pubkey_registration_digest(&self.source, contract, account, head).await?;
-        let secret = self.key.secret()?;
-        let data = registry::register_calldata(&secret.sign(digest), &secret.contract_key(), &secret.public_key())?;
+        let proof = self.key_proof().await?;
+        let data = registry::register_calldata(&proof.signature, &proof.key, &proof.public)?;
         Ok(Some((REGISTER, TransactionRequest::call(contract, data))))
     }
 
@@ -178,10 +177,8 @@ impl Operator {
         }
         // The key signs its own registration, so the operator's account may be a contract.
         if status.key.is_none() && (is_batch || steps.is_empty()) {
-            let request = match &self.key {
-                SigningKey::Local(secret) => contracts.register_key(account, secret).await?,
-                SigningKey::Remote(signer) => contracts.register_ecdsa_key(account, signer.as_ref()).await?,
-            };
+            let proof = self.key_proof().await?;
+            let request = contracts.register_proven_key(account, &proof);
             let what =
                 if self.avs.registry_kind.is_ecdsa() { "register the signing key" } else { "register the BLS key" };
             steps.push(Step::new(what, request));
@@ -220,7 +217,13 @@ impl Operator {
         if status.is_member || (!is_batch && !steps.is_empty()) {
             return Ok(steps);
         }
-        match allocations.until_joining(&set).await? {
+        let wait = allocations.until_joining(&set).await?;
+        // A wallet may have joined since `status` was read. A member looks like an operator that must wait.
+        let head = self.source.head().await?.block.hash;
+        if wait != Wait::No && registry::is_registered(&self.source, self.avs.registry(), account, head).await? {
+            return Ok(steps);
+        }
+        match wait {
             Wait::No | Wait::Forever => {}
             _ if !steps.is_empty() => return Ok(steps),
             Wait::Until(block) => return Err(self.not_yet_error(block, MAY_JOIN).await?),
@@ -271,7 +274,16 @@ impl Operator {
 
     /// Returns the transaction that authorizes the sender account. Returns `None` if `contract` already maps it to this operator.
     pub async fn name_sender_request(&self, contract: Address) -> Result<Option<TransactionRequest>, ServiceError> {
-        let submitter = self.sender()?.address();
+        let sender = self.sender()?.address();
+        self.name_request(contract, sender).await
+    }
+
+    /// Like [`Self::name_sender_request`], without the sender's key.
+    pub(crate) async fn name_request(
+        &self,
+        contract: Address,
+        submitter: Address,
+    ) -> Result<Option<TransactionRequest>, ServiceError> {
         let mapped_operator =
             self.operator_of(contract, submitter).await?.ok_or(OperatorError::NoOperatorOf(contract))?;
         let calldata = nameSubmitterCall { submitter, allowed: true }.abi_encode();

@@ -25,7 +25,7 @@ use super::files::AvsFiles;
 use super::{secrets, start_block};
 use crate::block_time::BlockTime;
 use crate::config::{self, AvsConfig, has_run, provided};
-use crate::operator::{Operator, log_progress, sorted};
+use crate::operator::{Operator, OperatorKey, log_progress, sorted};
 use crate::{ServiceError, source_chains};
 
 /// What all AVSs of the node share.
@@ -117,7 +117,7 @@ async fn avs_options(
             chain: chain.clone(),
             avs: avs.clone(),
             wallet: files.wallet.clone(),
-            key: files.signing_key.clone(),
+            key: OperatorKey::Held(files.signing_key.clone()),
             replace_key: false,
             url: http_url.clone(),
             quorums: sorted(avs.register.clone()),

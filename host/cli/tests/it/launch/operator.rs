@@ -18,8 +18,10 @@ use serde_json::Value;
 use super::rehearsal::{REWARDS_PAGE, Rehearsal};
 use crate::joining::shown;
 use crate::machines::wallet;
-use crate::operators::{printed, write};
+use crate::operators::write;
 use crate::program::eigenshift;
+
+const JOIN_PAGE: &str = include_str!("../../../../../docs/operators/join.md");
 
 pub struct Operator {
     pub account: Address,
@@ -90,7 +92,7 @@ impl Operator {
         let mut join = format!(
             "avs join my-avs.toml --rpc {} --operator {} --allocate 10 --signing-key signing.key --sender-key sender.key \
              --config node.toml --poll 100ms --channel-every 1s --channel-addresses 127.0.0.1=127.0.0.1 \
-             --raft 127.0.0.1:{} --http 127.0.0.1:{} --admin 127.0.0.1:{}",
+             --no-doctor --host 127.0.0.1 --raft 127.0.0.1:{} --http 127.0.0.1:{} --admin 127.0.0.1:{}",
             rehearsal.chain_node.url(),
             self.account,
             free_port(),
@@ -123,17 +125,28 @@ impl Operator {
                     safe.execute_file(&rehearsal.payer(), &self.folder.join("batch.json")).await.unwrap();
                     handled += 1;
                 }
-            } else if let Some(request) = printed(&said).into_iter().nth(handled) {
-                self.send(rehearsal, request).await;
+            } else if handled == 0 && said.contains("eigenshift operator sign") {
+                self.sign(rehearsal);
                 handled += 1;
             }
             said.contains("Waiting for the signature").then_some(said)
         };
         let said = rehearsal.until("the operator is registered", play_wallet).await;
-        let hash: B256 = shown(&said, "signing hash").unwrap_or_else(|| panic!("{said}")).parse().unwrap();
-        let signature = self.wallet.sign_hash(hash).unwrap();
-        self.run(&format!("operator authorize my-avs.avs/join.json --config node.toml --signature {signature}"));
+        if self.safe.is_some() {
+            let hash: B256 = shown(&said, "signing hash").unwrap_or_else(|| panic!("{said}")).parse().unwrap();
+            let signature = self.wallet.sign_hash(hash).unwrap();
+            self.run(&format!("operator authorize my-avs.avs/join.json --config node.toml --signature {signature}"));
+        }
         self.process = Some(process);
+    }
+
+    /// Takes the one wallet step, while `avs join` waits.
+    fn sign(&self, rehearsal: &Rehearsal) {
+        write(&self.folder, "operator.key", &hex::encode(self.wallet.to_bytes().as_slice()));
+        let rpc = rehearsal.chain_node.url();
+        let said = self.run(&format!("operator sign my-avs.avs/wallet.json --rpc {rpc} --key operator.key --yes"));
+        assert_shown(JOIN_PAGE, "operator sign", &said);
+        assert!(said.contains(&rehearsal.safe.address.to_string()), "who can slash? {said}");
     }
 
     /// Recomputes the team's plan with nothing but the file. Returns the plan.

@@ -1,0 +1,331 @@
+//! The operator's one wallet step: registration, the sender's balance and the join authorization, on a machine without the node's
+//! configuration and keys.
+//!
+//! The node is not trusted. Its [`WalletFile`] has typed fields, from which [`Operator`] builds each transaction. A [`Plan`] reads the
+//! chain, says in words what is missing, and then does no more than that. `cast` signs with a hardware wallet.
+
+mod cast;
+mod error;
+mod file;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_chain::networks::Network;
+use eigenshift_chain::signer::sign_join;
+use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, EthereumOptions, RpcUrl, Signer, TransactionRequest};
+use eigenshift_env::Env;
+use eigenshift_types::{Address, Amount, Bytes, Registry, SignedJoin, U256};
+use tokio::task::block_in_place;
+
+pub use self::cast::Cast;
+use self::cast::Slot;
+pub use self::error::WalletError;
+pub use self::file::WalletFile;
+use crate::join::one_line;
+use crate::operator::{NAME_SENDER, NotYet, Operator, OperatorError, REGISTER, TakenSteps};
+use crate::transactions::{SendingError, send, wait_for_pending, wait_for_transaction};
+use crate::{Progress, ServiceError, authorize, logs};
+
+/// 0.05 ether: about 25 answers at 5 gwei, without any refund.
+const DEFAULT_BALANCE_WEI: u64 = 50_000_000_000_000_000;
+const TRANSFER_GAS: u64 = 21_000;
+
+const FUND: &str = "fund the sender";
+const AUTHORIZE: &str = "sign the join authorization";
+
+/// Where the key of the operator's account is.
+pub enum Account {
+    Key(Arc<dyn Signer>),
+    Cast(Cast),
+}
+
+/// What the wallet's owner chooses.
+pub struct Options {
+    pub rpc: String,
+    pub source_rpc: Option<String>,
+    pub account: Account,
+    /// The balance that the sender should have.
+    pub fund: Option<Amount>,
+    pub progress: Progress,
+}
+
+/// What a wallet file still needs, according to the chain.
+pub struct Plan {
+    file: WalletFile,
+    options: Options,
+    operator: Operator,
+    /// The first missing step of the registration.
+    next_step: Option<&'static str>,
+    /// The contracts that accept only named senders, and do not know this one.
+    unnamed: Vec<Address>,
+    /// The balance that the sender should have, in wei.
+    target: U256,
+    /// The most that the sender gets, in wei.
+    funding: U256,
+}
+
+async fn connect(env: &Env, flag: &'static str, url: &str, chain_id: u64) -> Result<EthereumChain, WalletError> {
+    let failed = |error: Error| WalletError::Endpoint { flag, error: Box::new(error) };
+    let url: RpcUrl = url.parse().map_err(failed)?;
+    let max_fee_per_gas = u128::from(Network::of(chain_id).max_fee_per_gas);
+    let options = EthereumOptions { chain_id: Some(chain_id), max_fee_per_gas, ..EthereumOptions::default() };
+    EthereumChain::connect(&url, options, env).await.map_err(failed)
+}
+
+/// Gives the errors of a registration a code, and a next command that fits this machine.
+fn coded(error: ServiceError) -> ServiceError {
+    match error {
+        ServiceError::NotYet(NotYet::Until { what, block, days }) => WalletError::Delayed { what, block, days }.into(),
+        ServiceError::Operator(error) => WalletError::Step(Box::new(error)).into(),
+        error => error,
+    }
+}
+
+impl Plan {
+    /// Checks the account, and reads the chain. Signs and sends nothing.
+    #[eigenshift_env::boxed(?Send)]
+    pub async fn read(env: &Env, path: &Path, options: Options) -> Result<Self, ServiceError> {
+        let file = block_in_place(|| WalletFile::read(path))?;
+        let (avs, key) = file.section().zip(file.key()).ok_or_else(|| WalletError::File(path.display().to_string()))?;
+        let account = file.join.operator;
+        let wallet: Arc<dyn Signer> = match &options.account {
+            Account::Key(key) => Arc::clone(key),
+            Account::Cast(_) => Arc::new(Elsewhere(account)),
+        };
+        if wallet.address() != account {
+            return Err(WalletError::OtherAccount { operator: account, found: wallet.address() }.into());
+        }
+        let chain = connect(env, "--rpc", &options.rpc, avs.chain_id).await?;
+        let source = match &options.source_rpc {
+            Some(url) => connect(env, "--source-rpc", url, file.source_chain_id).await?,
+            None if file.source_chain_id == avs.chain_id => chain.clone(),
+            None => return Err(WalletError::NoSourceRpc(file.source_chain_id).into()),
+        };
+        let operator = Operator {
+            env: env.clone(),
+            chain,
+            source,
+            avs,
+            wallet,
+            key,
+            replace_key: false,
+            url: file.join.http_url.clone(),
+            quorums: file.quorums.clone(),
+            progress: options.progress,
+        };
+        let mut plan = Self {
+            file,
+            options,
+            operator,
+            next_step: None,
+            unnamed: Vec::new(),
+            target: U256::ZERO,
+            funding: U256::ZERO,
+        };
+        plan.find_missing().await.map_err(coded)?;
+        Ok(plan)
+    }
+
+    async fn find_missing(&mut self) -> Result<(), ServiceError> {
+        let is_signed = self.signature().is_some();
+        if !is_signed && authorize::is_outdated(&self.operator.chain, &self.file.join).await? {
+            return Err(WalletError::Outdated.into());
+        }
+        self.next_step = self.registration_step().await?.map(|(what, _)| what);
+        // The signature comes last. With it, the sender has been funded, and may have spent a part since.
+        let default = if self.file.sends_transactions && !is_signed { DEFAULT_BALANCE_WEI } else { 0 };
+        self.target = self.options.fund.map_or(U256::from(default), |amount| amount.0);
+        self.funding = self.missing_balance().await?;
+        for contract in &self.file.contracts {
+            if !self.unnamed.contains(contract) && self.naming(*contract).await?.is_some() {
+                self.unnamed.push(*contract);
+            }
+        }
+        if !self.funding.is_zero() {
+            let chain = &self.operator.chain;
+            let have = chain.balance(self.file.join.operator).await?;
+            let need = self.funding.saturating_add(chain.balance_needed(TRANSFER_GAS).await?);
+            if have < need {
+                return Err(self.no_funds(chain, FUND, have, need));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the file's signature, if it is the operator's.
+    fn signature(&self) -> Option<Bytes> {
+        let signed = SignedJoin { join: self.file.join.clone(), signature: self.file.signature.clone()? };
+        signed.is_authentic().then_some(signed.signature)
+    }
+
+    /// Waits for the transactions that an interrupted run has left, so that the next read shows their effects.
+    async fn settle(&self, chain: &EthereumChain) -> Result<(), ServiceError> {
+        wait_for_pending(&self.operator.env, chain, self.file.join.operator, self.options.progress).await?;
+        Ok(())
+    }
+
+    async fn registration_step(&self) -> Result<Option<(&'static str, TransactionRequest)>, ServiceError> {
+        self.settle(&self.operator.source).await?;
+        self.operator.next_step("").await
+    }
+
+    async fn missing_balance(&self) -> Result<U256, ServiceError> {
+        let chain = &self.operator.chain;
+        self.settle(chain).await?;
+        let head = chain.head().await?.block.hash;
+        Ok(self.target.saturating_sub(chain.balance_at(self.file.sender, head).await?))
+    }
+
+    async fn naming(&self, contract: Address) -> Result<Option<TransactionRequest>, ServiceError> {
+        match self.operator.name_request(contract, self.file.sender).await {
+            Err(ServiceError::Operator(OperatorError::NoOperatorOf(_))) => Ok(None),
+            request => request,
+        }
+    }
+
+    fn no_funds(&self, chain: &EthereumChain, what: &'static str, have: U256, need: U256) -> ServiceError {
+        let account = self.file.join.operator;
+        WalletError::NoFunds { account, chain_id: chain.chain_id(), have: Amount(have), need: Amount(need), what }
+            .into()
+    }
+
+    /// Whether nothing is left to sign or send.
+    pub fn is_done(&self) -> bool {
+        self.next_step.is_none() && self.unnamed.is_empty() && self.funding.is_zero() && self.signature().is_some()
+    }
+
+    /// Describes everything that [`Plan::run`] may sign or spend, as pairs of a label and a text.
+    pub async fn rows(&self) -> Result<Vec<(&'static str, String)>, ServiceError> {
+        let WalletFile { join, registry, source_chain_id, sender, .. } = &self.file;
+        let service = &join.service;
+        let mut rows = vec![
+            ("operator", join.operator.to_string()),
+            ("AVS", format!("{} on chain {}", service.avs, service.chain_id)),
+            ("service manager", service.service_manager.to_string()),
+            ("registry", format!("{} on chain {source_chain_id}", registry.address())),
+        ];
+        rows.extend(self.operator.avs.eigenlayer_avs.map(|avs| ("EigenLayer AVS", avs.to_string())));
+        rows.extend(registry.tables().map(|set| ("operator set", set.id.to_string())));
+        if matches!(registry, Registry::Middleware { .. }) {
+            rows.push(("quorums", format!("{:?}", self.file.quorums)));
+        }
+        let key = self.operator.key.contract_key();
+        rows.push(("signing key", key.address().map_or_else(|| key.operator_id().to_string(), |key| key.to_string())));
+        let registration = match self.next_step {
+            Some(what) => format!("sends each missing transaction, and pays its gas; the first is to {what}"),
+            None => "done".to_owned(),
+        };
+        rows.push(("registration", registration));
+        if let Some(slashing) = self.operator.slashing().await? {
+            let stake = match self.file.allocate.filter(|_| self.next_step.is_some()) {
+                Some(percent) => format!("allocates {percent} % of your stake, unless this set has a share already"),
+                None => "your allocations stay as they are".to_owned(),
+            };
+            rows.push(("stake", stake));
+            rows.extend(slashing.to_string().lines().map(|line| ("slashing", line.to_owned())));
+        }
+        let funding = if self.funding.is_zero() { "nothing".to_owned() } else { Amount(self.funding).to_string() };
+        rows.push(("sender", format!("{sender} gets {funding}")));
+        rows.extend(self.unnamed.iter().map(|contract| ("names", format!("the sender as yours in {contract}"))));
+        let bytes = join.signing_bytes();
+        let hash = |start: usize| Bytes::copy_from_slice(bytes.get(start..start + 32).unwrap_or_default()).to_string();
+        rows.extend([
+            ("authorizes", format!("the node at {} and {}", join.raft_url, join.http_url)),
+            ("cluster", join.cluster_id.to_string()),
+            ("domain hash", hash(2)),
+            ("message hash", hash(34)),
+        ]);
+        Ok(rows)
+    }
+
+    /// Carries out the plan, and returns the signature of the join authorization. Adds it to the file at `path`, too.
+    #[eigenshift_env::boxed(?Send)]
+    pub async fn run(&self, path: &Path) -> Result<Bytes, ServiceError> {
+        let Operator { chain, source, .. } = &self.operator;
+        let rpc = self.options.rpc.as_str();
+        if self.next_step.is_some() {
+            let source_rpc = self.options.source_rpc.as_deref().unwrap_or(rpc);
+            let mut taken_steps = TakenSteps::default();
+            while let Some((what, request)) = self.registration_step().await.map_err(coded)? {
+                taken_steps.add(what).map_err(coded)?;
+                self.send(source, source_rpc, what, &request).await?;
+            }
+        }
+        for contract in &self.unnamed {
+            let Some(request) = self.naming(*contract).await? else { continue };
+            match self.send(chain, rpc, NAME_SENDER, &request).await {
+                // The node signs responses without this step, which may need the next operator table.
+                Err(ServiceError::Transaction(SendingError::Chain(error @ Error::Reverted(_)))) => {
+                    let why = one_line(&error.to_string());
+                    logs::warn(&format!("run this command again later, to name the sender in {contract}: {why}"));
+                }
+                result => result?,
+            }
+        }
+        let value = self.missing_balance().await?.min(self.funding);
+        if !value.is_zero() {
+            let request = TransactionRequest { to: Some(self.file.sender), value, ..TransactionRequest::default() };
+            self.send(chain, rpc, FUND, &request).await?;
+        }
+        match self.signature() {
+            Some(signature) => Ok(signature),
+            None => self.authorize(path).await,
+        }
+    }
+
+    async fn authorize(&self, path: &Path) -> Result<Bytes, ServiceError> {
+        let join = self.file.join.clone();
+        let signed = match &self.options.account {
+            Account::Key(key) => sign_join(key.as_ref(), join).await?,
+            Account::Cast(cast) => {
+                (self.options.progress)(&format!("{AUTHORIZE}: confirm it in your wallet"));
+                let signature = block_in_place(|| cast.sign(AUTHORIZE, &join))?;
+                SignedJoin { join, signature }
+            }
+        };
+        if !signed.is_authentic() {
+            let found = signed.signer().unwrap_or_default();
+            return Err(WalletError::OtherAccount { operator: signed.join.operator, found }.into());
+        }
+        let mut file = self.file.clone();
+        file.signature = Some(signed.signature.clone());
+        // The signature can still be pasted.
+        if let Err(error) = block_in_place(|| file.write(path)) {
+            logs::warn(&format!("the signature is not saved: {error}"));
+        }
+        Ok(signed.signature)
+    }
+
+    /// Simulates a transaction, sends it, and waits until the endpoint shows its effects. `rpc` is the URL of `chain`.
+    async fn send(
+        &self,
+        chain: &EthereumChain,
+        rpc: &str,
+        what: &'static str,
+        request: &TransactionRequest,
+    ) -> Result<(), ServiceError> {
+        let from = self.file.join.operator;
+        let env = &self.operator.env;
+        let progress = self.options.progress;
+        match chain.prepare(&Elsewhere(from), request, 0, 0).await {
+            Err(error @ Error::Reverted(_)) if what == REGISTER => {
+                return Err(WalletError::Refused { operator: from, why: one_line(&error.to_string()) }.into());
+            }
+            Err(error @ Error::Reverted(_)) => return Err(SendingError::Chain(error).into()),
+            Err(Error::NoFunds { have, need, .. }) => return Err(self.no_funds(chain, what, have, need)),
+            _ => {}
+        }
+        let tx = match &self.options.account {
+            Account::Key(key) => send(env, chain, key.as_ref(), what, request, progress).await?,
+            Account::Cast(cast) => {
+                let slot = Slot { from, nonce: chain.transaction_count(from).await?, chain_id: chain.chain_id(), rpc };
+                progress(&format!("{what}: confirm it in your wallet"));
+                let tx = block_in_place(|| cast.send(what, &slot, request))?;
+                wait_for_transaction(env, chain, tx).await?
+            }
+        };
+        progress(&format!("{what}: done in transaction {tx}"));
+        Ok(())
+    }
+}
