@@ -13,7 +13,7 @@ use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
-use eigenshift_ledger::{Phase, Settings, State, Task, TriggerId};
+use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
