@@ -109,6 +109,9 @@ sol! {
     // Safe.
     function getThreshold() returns (uint256);
     function getOwners() returns (address[]);
+
+    // OpenZeppelin's `TimelockController`.
+    function getMinDelay() returns (uint256);
 }
 
 /// The overload of core 1.9 and later.

@@ -7,11 +7,10 @@ use eigenshift_types::{Address, duration};
 use serde::Serialize;
 
 use super::blocks::{block_counts, history};
-use super::facts::{Facts, OperatorFacts, OwnerKind, QuestionFacts, TableFacts};
+use super::control::{admins, contract_owner, owner, timelock};
+use super::facts::{Facts, OperatorFacts, QuestionFacts, TableFacts};
 use super::schema::SchemaFacts;
 use super::shared_state::{state_copies, state_lag, state_signers};
-use crate::file::presets::is_standard_calculator;
-use crate::launch::FACTORY;
 use crate::operators::rough_duration;
 use crate::operators::weights::{Margin, Weights, margin, reach};
 
@@ -67,7 +66,7 @@ pub(super) fn warning(text: impl Into<String>, fix: impl Into<String>) -> Outcom
     Outcome(Verdict::Warning, text.into(), Some(fix.into()))
 }
 
-fn failure(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+pub(super) fn failure(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
     Outcome(Verdict::Failure, text.into(), Some(fix.into()))
 }
 
@@ -88,6 +87,7 @@ checklist! {
     "launch" => launch,
     "owner" => owner,
     "admins" => admins,
+    "timelock" => timelock,
     "checker" => checker,
     "contract-owner" => contract_owner,
     "answers" => answers,
@@ -141,38 +141,6 @@ fn launch(facts: &Facts) -> Outcome {
     failure(format!("unfinished: {}", enumerate(&facts.unfinished)), "run `eigenshift team launch`")
 }
 
-fn owner(facts: &Facts) -> Outcome {
-    let chains = &facts.owner.chains;
-    let is_one_key = |kind: OwnerKind| matches!(kind, OwnerKind::Key | OwnerKind::Safe { threshold: 0 | 1, .. });
-    if let Some((chain, _)) = chains.iter().find(|(_, kind)| is_one_key(*kind)) {
-        let text = format!("on chain {chain}, one key controls the AVS and its operators");
-        return warning(text, "launch with a Safe as `owner`, and give it a threshold above 1");
-    }
-    if let Some((chain, _)) = chains.iter().find(|(_, kind)| *kind == OwnerKind::OtherContract) {
-        let text = format!("on chain {chain}, the owner is a contract, but not a Safe");
-        return unchecked(text, "make sure that no single key controls it");
-    }
-    ok("a Safe with a threshold above 1")
-}
-
-fn admins(facts: &Facts) -> Outcome {
-    let others = facts.authority.admins.iter().filter(|admin| **admin != facts.owner.address);
-    let names: Vec<String> = others.map(Address::to_string).collect();
-    if !names.is_empty() {
-        return warning(
-            format!("besides the owner, these can answer without stake: {}", enumerate(&names)),
-            "remove them, unless each is a timelock or as safe as the owner",
-        );
-    }
-    match facts.authority.calculator.filter(|calculator| !is_standard_calculator(*calculator)) {
-        Some(calculator) => unchecked(
-            format!("the table calculator {calculator} is not one of Eigen Labs'"),
-            "make sure that nobody can choose the weights that it returns",
-        ),
-        None => ok("within the AVS, only the owner can answer without stake"),
-    }
-}
-
 fn checker(facts: &Facts) -> Outcome {
     let ours = facts.checker;
     match facts.contract.checker {
@@ -184,25 +152,6 @@ fn checker(facts: &Facts) -> Outcome {
         None => unchecked(
             "the contract has no `registry()`",
             format!("make sure that it verifies certificates with {ours}"),
-        ),
-    }
-}
-
-fn contract_owner(facts: &Facts) -> Outcome {
-    match facts.contract.owner {
-        Some(found) if found == facts.owner.address => ok("the AVS's owner owns the contract"),
-        Some(found) if found == FACTORY => failure(
-            "the CREATE2 factory owns the contract, so nobody can administrate it",
-            "let the constructor take the owner, and deploy it with the argument \"owner\"",
-        ),
-        Some(Address::ZERO) => warning(
-            "the contract has no owner",
-            "unless you have renounced it, deploy and initialize a proxy, and set `address` under [contract]",
-        ),
-        Some(found) => warning(format!("{found} owns the contract"), "transfer it to the launch file's `owner`"),
-        None => unchecked(
-            "the contract has no `owner()`",
-            "make sure that it gives no role to its deployer, which is a factory",
         ),
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the facts from the chains, the files and the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -65,6 +65,13 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let expected = operators.iter().filter(|operator| operator.is_allowed || operator.is_registered).count();
     let forecast = Forecast::read(&team.chain, snapshot.service_manager, file.registry_kind, expected).await?;
     let steps = Steps::read(&team.chain, snapshot.service_manager).await?;
+    let authority = Authority::read(&team.chain, &team.source, snapshot.registry()).await?;
+    let mut timelocks = BTreeMap::new();
+    for &admin in &authority.admins {
+        if let Some(delay) = min_delay(&team.source, admin, snapshot.source_head.block.hash).await? {
+            timelocks.insert(admin, delay);
+        }
+    }
     Ok(Facts {
         registry_kind: file.registry_kind,
         block_time_ms: snapshot.block_time,
@@ -77,7 +84,8 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         schema: super::schema::collect(&snapshot, &lock, plugin).await?,
         state: steps.map(|steps| StateFacts { steps, copies: cluster::copies(&maps, steps.root) }),
         slashing,
-        authority: Authority::read(&team.chain, &team.source, snapshot.registry()).await?,
+        authority,
+        timelocks,
         margin: forecast.to_string(),
         margin_gaps: forecast.gaps.iter().map(ToString::to_string).collect(),
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
@@ -162,13 +170,24 @@ async fn owner_kind(chain: &EthereumChain, address: Address, at: B256) -> Result
     })
 }
 
+/// Returns the delay in seconds, if the account has the getter of OpenZeppelin's `TimelockController`.
+async fn min_delay(chain: &EthereumChain, account: Address, at: B256) -> Result<Option<u64>, Error> {
+    Ok(probe(chain, account, &abi::getMinDelayCall {}, at).await?.map(|delay| delay.saturating_to()))
+}
+
 async fn contract(snapshot: &Snapshot<'_>) -> Result<ContractFacts, Error> {
+    let owner = snapshot.ask_contract(&Fees::ownerCall {}).await?;
+    let owner_delay_seconds = match owner {
+        Some(owner) => min_delay(&snapshot.team.chain, owner, snapshot.head.block.hash).await?,
+        None => None,
+    };
     let response_window_seconds = snapshot.ask_contract(&abi::responseWindowCall {}).await?;
     let max_callback_gas = snapshot.ask_contract(&abi::maxCallbackGasCall {}).await?;
     Ok(ContractFacts {
         address: snapshot.service_manager,
         checker: snapshot.ask_contract(&abi::registryCall {}).await?,
-        owner: snapshot.ask_contract(&Fees::ownerCall {}).await?,
+        owner,
+        owner_delay_seconds,
         quorums: snapshot.ask_contract(&abi::quorumsCall {}).await?.map(|numbers| numbers.to_vec()),
         threshold_percent: snapshot.ask_contract(&abi::thresholdPercentageCall {}).await?,
         response_window_seconds,

@@ -1,6 +1,6 @@
 //! What the checklist is judged on. `team status --json` prints it. Text from others is already escaped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_engine::status::TallyStatus;
 use eigenshift_ledger::settings::Expiry;
@@ -34,6 +34,8 @@ pub struct Facts {
     pub slashing: Vec<String>,
     /// Who can answer without stake.
     pub authority: Authority,
+    /// The admins that are timelocks, each with its minimum delay in seconds.
+    pub timelocks: BTreeMap<Address, u64>,
     /// What an answer costs a listed sender, and what comes back, in words.
     pub margin: String,
     /// Why a listed sender may not be made whole.
@@ -78,6 +80,8 @@ pub struct ContractFacts {
     pub address: Address,
     pub checker: Option<Address>,
     pub owner: Option<Address>,
+    /// The owner's minimum delay, if it is a timelock.
+    pub owner_delay_seconds: Option<u64>,
     pub quorums: Option<Vec<u8>>,
     pub threshold_percent: Option<u8>,
     pub response_window_seconds: Option<u64>,

@@ -4,6 +4,7 @@ mod blocks;
 mod checks;
 mod cluster;
 mod collect;
+mod control;
 mod facts;
 mod schema;
 mod shared_state;

@@ -62,7 +62,8 @@ fn ready() -> Facts {
         unfinished: Vec::new(),
         owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
         registrar: Some(account(61)),
-        authority: Authority { admins: [account(60)].into(), ..Authority::default() },
+        authority: Authority { admins: [account(64)].into(), ..Authority::default() },
+        timelocks: [(account(64), 2 * DAY)].into(),
         margin: String::new(),
         margin_gaps: Vec::new(),
         checker: account(62),
@@ -70,6 +71,7 @@ fn ready() -> Facts {
             address: account(63),
             checker: Some(account(62)),
             owner: Some(account(60)),
+            owner_delay_seconds: None,
             quorums: Some(vec![0]),
             threshold_percent: Some(67),
             response_window_seconds: Some(DAY),
@@ -184,7 +186,16 @@ const CASES: &[Case] = &[
     (|f| without_hash(f, ["a", "a", ""]), &[("schema", Warning)]),
     (|f| without_hash(f, ["a", "b", "b"]), &[("schema", Failure)]),
     (|f| without_hash(f, ["", "b", "a"]), &[("schema", Failure)]),
-    (|f| f.authority.admins.extend([account(9)]), &[("admins", Warning)]),
+    (|f| f.authority.admins.extend([account(9)]), &[("admins", Warning), ("timelock", Warning)]),
+    (|f| f.authority.admins.extend([account(60)]), &[("timelock", Warning)]),
+    (|f| f.timelocks = [(account(64), 0)].into(), &[("admins", Warning), ("timelock", Warning)]),
+    (
+        |f| {
+            f.contract.owner = Some(account(64));
+            f.contract.owner_delay_seconds = Some(DAY);
+        },
+        &[],
+    ),
     (|f| f.authority.calculator = Some(account(9)), &[("admins", CheckYourself)]),
     (|f| f.margin_gaps.push("a gap".to_owned()), &[("margin", Warning)]),
     (|f| f.contract.threshold_percent = Some(66), &[("thresholds", Warning)]),
