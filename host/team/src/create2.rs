@@ -13,6 +13,8 @@ pub const FACTORY: Address = address!("0x4e59b44847b379578588920cA78FbF26c0B4956
 
 const SALT_BYTES: usize = 32;
 const WRAPPER_BYTES: u8 = 54;
+/// What the wrapper adds to a contract's creation code.
+pub(crate) const OVERHEAD_BYTES: usize = WRAPPER_BYTES as usize + SALT_BYTES;
 /// The offset of the wrapper's last part.
 const DONE: u8 = 51;
 
@@ -41,8 +43,7 @@ pub(crate) fn deploy(salt: B256, creation: &[u8]) -> (Address, TransactionReques
 
 /// Returns the address and the creation code of a call from [`deploy`].
 pub(crate) fn deployed_by(request: &TransactionRequest) -> Option<(Address, &[u8])> {
-    let (salt, creation) =
-        request.data.get(SALT_BYTES + usize::from(WRAPPER_BYTES)..)?.split_first_chunk::<SALT_BYTES>()?;
+    let (salt, creation) = request.data.get(OVERHEAD_BYTES..)?.split_first_chunk::<SALT_BYTES>()?;
     let (address, expected) = deploy(B256::from(*salt), creation);
     (expected.to == request.to && expected.data == request.data).then_some((address, creation))
 }

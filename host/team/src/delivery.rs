@@ -40,6 +40,12 @@ pub enum Delivered {
     HandedOver,
 }
 
+impl Delivered {
+    pub(crate) fn of(handed_over: &[Step]) -> Self {
+        if handed_over.is_empty() { Self::Mined } else { Self::HandedOver }
+    }
+}
+
 impl Step {
     pub(crate) fn on(what: impl Into<String>, chain_id: u64, to: Address, call: &impl SolCall) -> Self {
         Self { what: what.into(), chain_id, request: TransactionRequest::call(to, call.abi_encode()) }

@@ -27,6 +27,15 @@ pub enum TeamError {
     /// The launch file is not valid TOML, lacks a key, or has invalid values. The message has a line for each problem.
     #[error("{0}")]
     InvalidFile(String),
+    /// `team init` has no terminal on which to ask for a value that has no default.
+    #[error("{what} is not known: run the command again with {flag}")]
+    Unanswered { what: &'static str, flag: &'static str },
+    /// `--network` is neither a built-in name nor a file.
+    #[error("there is no such network or file: pass --network with one of {0}, or with a rehearsal's network.toml")]
+    UnknownNetwork(String),
+    /// `team init` never replaces a launch file, which may describe a running AVS.
+    #[error("{path} exists, with other content: edit it, or move it away and run the command again", path = path.display())]
+    FileExists { path: PathBuf },
     /// The lock file was written for other chains, or for another owner, id, registry kind or operator set.
     #[error(
         "{path} belongs to another launch, with a different `{key}`: restore that key, or give this launch a folder of its own",
@@ -147,7 +156,13 @@ pub enum TeamError {
         "nodes refuse chain {chain_id}, because {why}: launch on another chain, and read this one as a source chain"
     )]
     UnsupportedChain { chain_id: u64, why: &'static str },
-    /// A single transaction uses up the gas of the endpoint's `eth_call`. So does code beyond the chain's size limit.
+    /// The contract's code exceeds the limit of EIP-170, or its creation code that of EIP-3860. The chain refuses to deploy it.
+    #[error(
+        "the contract's {part} has {bytes} bytes, but the chain allows {max}: set `optimizer = true` and `via_ir = true` in \
+         foundry.toml, lower `optimizer_runs`, or move code into another contract; then compile, and run the command again"
+    )]
+    TooLarge { part: &'static str, bytes: usize, max: usize },
+    /// A single transaction uses up the gas of the endpoint's `eth_call`.
     #[error(
         "the transaction to {0} runs out of gas in the simulation: compile a large contract with the optimizer, or use an endpoint \
          with a higher gas cap"
@@ -229,6 +244,9 @@ impl TeamError {
             Self::NotLaunched => "not-launched",
             Self::NotOwner { .. } => "not-owner",
             Self::InvalidFile(_) => "launch-file-invalid",
+            Self::Unanswered { .. } => "init-missing-value",
+            Self::UnknownNetwork(_) => "init-unknown-network",
+            Self::FileExists { .. } => "init-file-exists",
             Self::OtherLock { .. } => "launch-other-lock",
             Self::Unrecorded { .. } => "launch-unrecorded-contract",
             Self::LostLock { .. } => "launch-lost-lock",
@@ -253,6 +271,7 @@ impl TeamError {
             Self::NoOwner(_) => "launch-no-owner",
             Self::NoFees(_) => "launch-no-fees",
             Self::UnsupportedChain { .. } => "launch-unsupported-chain",
+            Self::TooLarge { .. } => "launch-contract-too-large",
             Self::GasCap(_) => "team-gas-cap",
             Self::OtherChecker { .. } => "launch-other-checker",
             Self::ClusterDiffers { .. } => "launch-cluster-differs",

@@ -1,6 +1,7 @@
 //! The launch file: everything that a team decides before its AVS exists.
 
 mod check;
+pub mod draft;
 pub(crate) mod presets;
 
 use std::path::{Path, PathBuf};

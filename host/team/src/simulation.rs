@@ -19,6 +19,11 @@ pub(crate) const ORIGIN: Address = Address::repeat_byte(0xe5);
 /// Steps with less gas form no part of their own: they may only guard or prepare the next one.
 const MIN_PART_GAS: u64 = 1_000_000;
 
+/// EIP-170.
+const MAX_CODE_BYTES: usize = 24_576;
+/// EIP-3860.
+const MAX_CREATION_BYTES: usize = 2 * MAX_CODE_BYTES;
+
 pub(crate) struct Simulated {
     /// The gas of each step that has fitted.
     pub gas: Vec<u64>,
@@ -69,7 +74,10 @@ async fn run_with(
     let Some(failed) = steps.get(simulated.gas.len()) else { return Ok(simulated) };
     let what = failed.what.clone();
     if is_exhausted {
-        return if simulated.total_gas() < MIN_PART_GAS { Err(TeamError::GasCap(what)) } else { Ok(simulated) };
+        if simulated.total_gas() >= MIN_PART_GAS {
+            return Ok(simulated);
+        }
+        return Err(excess_size(chain, failed, stubs).await.unwrap_or(TeamError::GasCap(what)));
     }
     // The factory drops a constructor's reason.
     if let Some((_, creation)) = create2::deployed_by(&failed.request) {
@@ -78,6 +86,27 @@ async fn run_with(
         reason = outcome(&call(chain, request(calls, Vec::new()), &stubs).await?)?.reason;
     }
     Err(TeamError::WouldRevert { what, reason: explain(&reason) })
+}
+
+/// Explains a deployment that has used up all gas, as one beyond a size limit does. Only a failed one is measured, because some chains
+/// have higher limits.
+async fn excess_size(chain: &EthereumChain, failed: &Step, mut stubs: Vec<(Address, Bytes)>) -> Option<TeamError> {
+    let (address, creation) = create2::deployed_by(&failed.request)?;
+    // Amsterdam raises both limits, and large code runs into the gas cap first.
+    if chain.block_rules().await.ok()?.is_amsterdam {
+        return None;
+    }
+    let excess = |part: &'static str, bytes: usize, max: usize| {
+        (bytes > max).then_some(TeamError::TooLarge { part, bytes, max })
+    };
+    // As an account's code, the creation code returns the contract's code, and no limit applies.
+    stubs.push((address, creation.to_vec().into()));
+    let code = call(chain, json!({ "from": ORIGIN, "to": address }), &stubs).await.unwrap_or_default();
+    excess("code", code.len(), MAX_CODE_BYTES).or(excess(
+        "creation code",
+        creation.len() + create2::OVERHEAD_BYTES,
+        MAX_CREATION_BYTES,
+    ))
 }
 
 fn on_chain<'a>(chain: &EthereumChain, steps: &'a [Step]) -> Vec<&'a Step> {

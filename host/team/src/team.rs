@@ -24,6 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_BATCH_GAS: u64 = 14_000_000;
 const MAX_AMSTERDAM_BATCH_GAS: u64 = 40_000_000;
 
+#[derive(Clone)]
 pub struct Team {
     pub env: Env,
     /// The launch file's path.
@@ -143,11 +144,21 @@ impl Team {
     /// Delivers steps in their order. With a key, it first waits for the account's pending transactions, and fails with a coded error if
     /// there were any, so that the caller's steps are never derived from an outdated state.
     pub async fn deliver(&self, name: &str, steps: &[Step], delivery: &Delivery) -> Result<Delivered, TeamError> {
+        Ok(Delivered::of(&self.hand_over(name, steps, delivery).await?))
+    }
+
+    /// Like [`Team::deliver`], but returns the steps that somebody must execute now.
+    pub(crate) async fn hand_over(
+        &self,
+        name: &str,
+        steps: &[Step],
+        delivery: &Delivery,
+    ) -> Result<Vec<Step>, TeamError> {
         if self.wait_for_pending(delivery).await? {
             return Err(TeamError::Outdated);
         }
         if steps.is_empty() {
-            return Ok(Delivered::Mined);
+            return Ok(Vec::new());
         }
         let mut later = steps.to_vec();
         let mut part = self.next_part(&mut later, delivery).await?;
@@ -160,7 +171,7 @@ impl Team {
                     transactions::send(&self.env, chain, signer.as_ref(), &step.what, &step.request, say).await?;
                 }
                 if later.is_empty() {
-                    return Ok(Delivered::Mined);
+                    return Ok(Vec::new());
                 }
                 part = self.next_part(&mut later, delivery).await?;
             },
@@ -193,7 +204,7 @@ impl Team {
                 steps.len()
             ));
         }
-        Ok(Delivered::HandedOver)
+        Ok(part)
     }
 }
 

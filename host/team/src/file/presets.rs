@@ -67,6 +67,10 @@ static NETWORKS: [Network; 2] = [
     },
 ];
 
+/// For `team init`: a name, the AVS's chain, and the chain where its operators register.
+pub(super) const NAMES: [(&str, u32, u32); 4] =
+    [("ethereum", 1, 1), ("base", 8453, 1), ("sepolia", 11_155_111, 11_155_111), ("base-sepolia", 84_532, 11_155_111)];
+
 /// Sets the keys that the file omits, as far as they have defaults.
 pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: RegistryKind) {
     eigenlayer.staleness = eigenlayer.staleness.or(Some(DEFAULT_STALENESS));

@@ -54,8 +54,8 @@ impl Words {
         let list = |item: &DynSolType, values: &[Value]| {
             values.iter().map(|value| self.convert(item, fields, value)).collect::<Result<Vec<_>, _>>()
         };
-        // `contract.toml` writes the words with a `$`.
-        let word = value.as_str().map(|word| word.trim_start_matches('$'));
+        // `contract.toml` writes the words with a `$`, and calls the deploying account `$sender`.
+        let word = value.as_str().map(|word| if word == "$sender" { "owner" } else { word.trim_start_matches('$') });
         match (kind, value) {
             (DynSolType::Address, _) if word == Some("checker") => Ok(DynSolValue::Address(self.checker)),
             (DynSolType::Address, _) if word == Some("owner") => Ok(DynSolValue::Address(self.owner)),
@@ -100,6 +100,8 @@ mod tests {
         };
         let known = [("address", "initialOwner"), ("address", "registry_")];
         assert_eq!(encode(&known, &[]).unwrap(), (WORDS.owner, WORDS.checker).abi_encode_params());
+        let copied = [Value::from("$sender"), Value::from("$checker")];
+        assert_eq!(encode(&known, &copied).unwrap(), encode(&known, &[]).unwrap());
 
         let more = [("address", "checker"), ("uint32", "window"), ("string", "name")];
         assert!(matches!(encode(&more, &[]), Err(ArgumentError::Arguments(_))));

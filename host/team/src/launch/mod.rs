@@ -2,15 +2,17 @@
 //!
 //! `state` reads a snapshot, from which `plan`, `admission` and `terms` derive the steps. `outcome` simulates them, and checks the result.
 //! `factory` and `constructor` prepare deployments, and `descriptor` writes the descriptor. `blocks` compares the cluster's
-//! settings with the chain's block time.
+//! settings with the chain's block time. `rounds` waits for a Safe or a wallet, and `cost` estimates the gas.
 
 mod admission;
 mod blocks;
 mod constructor;
+mod cost;
 mod descriptor;
 mod factory;
 mod outcome;
 mod plan;
+mod rounds;
 mod state;
 mod terms;
 
@@ -63,6 +65,38 @@ pub(crate) async fn matches_artifact(team: &Team, lock: &Lock, checker: Address)
 /// Checks and simulates the whole launch, records its addresses in the lock, and delivers the missing transactions.
 #[eigenshift_env::boxed]
 pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamError> {
+    let checked = check(team, delivery).await?;
+    Ok(Delivered::of(&deliver(team, &checked, delivery).await?))
+}
+
+/// The missing transactions of a launch that has passed its checks.
+pub struct Checked {
+    lock: Lock,
+    state: State,
+    steps: Vec<Step>,
+}
+
+impl Checked {
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// Returns what releases will be signed for. `None` if the launch file names no contract.
+    #[must_use]
+    pub fn service(&self, team: &Team) -> Option<Service> {
+        service(team, &self.state).ok()
+    }
+}
+
+fn service(team: &Team, state: &State) -> Result<Service, TeamError> {
+    let service_manager = state.contract.as_ref().ok_or(TeamError::NoContract(state.checker.address))?.address;
+    Ok(Service { avs: team.file.id.clone(), chain_id: team.file.chain_id, service_manager })
+}
+
+/// Checks and simulates the whole launch. Writes nothing.
+#[eigenshift_env::boxed]
+pub async fn check(team: &Team, delivery: &Delivery) -> Result<Checked, TeamError> {
     check_chain(team).await?;
     // An interrupted run may have left a transaction behind.
     team.wait_for_pending(delivery).await?;
@@ -92,19 +126,53 @@ pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamErro
         }
     }
     report(team, &state);
-    let updated = updated_lock(team, &lock, &state).await?;
-    if updated != lock && !matches!(delivery, Delivery::DryRun) {
+    Ok(Checked { lock, state, steps })
+}
+
+/// Lists the transactions, and their cost on each chain.
+#[eigenshift_env::boxed]
+pub async fn show(team: &Team, checked: &Checked) -> Result<(), TeamError> {
+    if !checked.is_finished() {
+        (team.progress)(&crate::delivery::list(&checked.steps));
+    }
+    for chain in team.chains() {
+        if let Some(line) = cost::describe(chain, team.file.owner, &checked.steps).await? {
+            (team.progress)(&line);
+        }
+    }
+    Ok(())
+}
+
+/// Delivers the transactions, in as many rounds as they need, and returns when the chains show them all. There is no timeout, because a
+/// Safe may take days. Not for a dry run.
+pub async fn complete(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<(), TeamError> {
+    let quiet = Team { progress: |_| {}, ..team.clone() };
+    let mut handed_over = deliver(team, checked, delivery).await?;
+    while !handed_over.is_empty() {
+        (team.progress)("# Waiting for these transactions. You may interrupt this command, and run it again later.");
+        rounds::wait(&team.env, &handed_over, || missing_steps(&quiet)).await?;
+        let next = check(&quiet, delivery).await?;
+        handed_over = deliver(team, &next, delivery).await?;
+    }
+    Ok(())
+}
+
+/// Records the addresses in the lock, and delivers the transactions. Returns those that somebody must execute now.
+async fn deliver(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<Vec<Step>, TeamError> {
+    let Checked { lock, state, steps } = checked;
+    let updated = updated_lock(team, lock, state).await?;
+    if updated != *lock && !matches!(delivery, Delivery::DryRun) {
         block_in_place(|| updated.write(&team.path))?;
     }
-    let delivered = team.deliver(&format!("launch {}", team.file.id), &steps, delivery).await?;
-    if let (Delivered::Mined, Some(contract)) = (delivered, &state.contract) {
+    let handed_over = team.hand_over(&format!("launch {}", team.file.id), steps, delivery).await?;
+    if let Some(contract) = state.contract.as_ref().filter(|_| handed_over.is_empty()) {
         let forecast =
             Forecast::read(&team.chain, contract.address, team.file.registry_kind, team.file.operators.len()).await?;
         for gap in forecast.gaps.iter().filter(|gap| **gap != Gap::NoFees) {
             (team.progress)(&format!("# warning: {gap}"));
         }
     }
-    Ok(delivered)
+    Ok(handed_over)
 }
 
 /// Refuses a chain that nodes would refuse.
@@ -129,9 +197,8 @@ pub async fn launched(team: &Team) -> Result<Launched, TeamError> {
         return Err(TeamError::NotLaunched);
     }
     let checker = state.checker.address;
-    let service_manager = state.contract.ok_or(TeamError::NoContract(checker))?.address;
-    let cluster = check_contract(team, &[], service_manager, checker, false).await?;
-    let service = Service { avs: team.file.id.clone(), chain_id: team.file.chain_id, service_manager };
+    let service = service(team, &state)?;
+    let cluster = check_contract(team, &[], service.service_manager, checker, false).await?;
     Ok(Launched { service, checker, cluster })
 }
 

@@ -14,6 +14,8 @@ mod operators;
 mod releases;
 mod rewards;
 mod second_day;
+mod size;
 mod status;
 mod sync;
+mod timelock;
 mod world;
