@@ -187,6 +187,8 @@ pub(crate) enum CliError {
     #[error("{code}: {0}", code = .0.code())]
     Team(#[from] eigenshift_team::TeamError),
     #[error("{code}: {0}", code = .0.code())]
+    Sync(#[from] eigenshift_team::sync::SyncError),
+    #[error("{code}: {0}", code = .0.code())]
     Roster(#[from] eigenshift_team::operators::RosterError),
     #[error("{code}: {0}", code = .0.code())]
     Rewards(#[from] eigenshift_team::rewards::RewardsError),

@@ -1,7 +1,6 @@
 //! Shows what joining means, and asks the operator.
 
 use std::fmt::Display;
-use std::io::{BufRead, IsTerminal, Read};
 
 use eigenshift_release::descriptor::Descriptor;
 use eigenshift_service::join::{JoinError, Review, one_line};
@@ -9,8 +8,6 @@ use eigenshift_service::operator::Risks;
 use eigenshift_types::{B256, RegistryKind, sha256};
 
 use super::args::JoinArgs;
-
-const MAX_REPLY_BYTES: u64 = 64;
 
 fn row(name: &str, value: impl Display) {
     println!("{name:<16} {}", one_line(&value.to_string()));
@@ -92,12 +89,5 @@ pub(super) fn ask(accepted: Option<B256>, digest: B256) -> Result<(), JoinError>
     if let Some(accepted) = accepted {
         return if accepted == digest { Ok(()) } else { Err(JoinError::OtherDigest(digest)) };
     }
-    let input = std::io::stdin();
-    let mut reply = String::new();
-    if input.is_terminal() {
-        eprint!("Join this AVS? [yes/no] ");
-        // A reply that cannot be read is no consent.
-        let _ = input.lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
-    }
-    if matches!(reply.trim(), "yes" | "y") { Ok(()) } else { Err(JoinError::NoConsent(digest)) }
+    if crate::confirm::prompt("Join this AVS?") { Ok(()) } else { Err(JoinError::NoConsent(digest)) }
 }

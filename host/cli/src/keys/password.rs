@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 pub struct PasswordArgs {
     /// File with the password of the key file, on one line. [default: the variable EIGENSHIFT_PASSWORD, or else a prompt]
     #[arg(long, value_name = "FILE")]
-    pub(super) password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
 }
 
 impl PasswordArgs {

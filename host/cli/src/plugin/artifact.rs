@@ -20,7 +20,7 @@ use crate::CliError;
 /// Where `release` and `pull` write, unless told otherwise.
 pub(super) const RELEASE_FILE: &str = "release.wasm";
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct RegistryArgs {
     /// File with the registry's credentials, in the format of Docker's config.json. [default: those of `docker login`]
     #[arg(long, value_name = "FILE")]

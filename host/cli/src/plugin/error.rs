@@ -1,5 +1,6 @@
 //! The errors of the commands that release and deploy plugins.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use eigenshift_types::{Address, B256};
@@ -20,6 +21,19 @@ pub(crate) enum PluginError {
         "the signer {account} is not a publisher of this AVS, or signed another bundle, AVS, sequence or shadow run: sign this release's typed data with a publisher's key"
     )]
     NotAPublisher { account: Address },
+    /// A `--publisher-key` of `team launch` belongs to an account that the launch file does not list.
+    #[error("{account} is not among the launch file's `publishers`: pass a publisher's key as --publisher-key")]
+    UnlistedKey { account: Address },
+    /// `team launch` has reached the end of its input, and the first release still lacks signatures. It keeps those that it has.
+    #[error("the release needs more signatures: run the command again with --signature or --publisher-key")]
+    MissingSignatures,
+    /// `plugin.wasm` or `avs.toml` is no longer what `team launch` has shown, or what the publishers were asked to sign.
+    #[error(
+        "the plugin has changed since the release of bundle {digest} began: restore plugin.wasm and avs.toml, or, to sign the new \
+         version, delete {path} if it exists; then run the command again",
+        path = path.display()
+    )]
+    Changed { digest: B256, path: PathBuf },
     /// The version was built for other structs than the one that it replaces, and its contract states no `avsSchemaHash`.
     #[error(
         "the structs have changed from {old} to {new}, so the deployed contract would store wrong answers: restore them, or upgrade the \
@@ -64,6 +78,9 @@ impl PluginError {
             Self::Unsigned => "no-release",
             Self::OneKey { .. } => "release-undersigned",
             Self::NotAPublisher { .. } => "release-untrusted",
+            Self::UnlistedKey { .. } => "release-untrusted",
+            Self::MissingSignatures => "release-undersigned",
+            Self::Changed { .. } => "release-plugin-changed",
             Self::SchemaChanged { .. } => "schema-changed",
             Self::SchemaRollback => "schema-rollback",
             Self::Shadow { .. } => "shadow-invalid",

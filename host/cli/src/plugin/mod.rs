@@ -2,6 +2,7 @@
 //!
 //! - A publisher needs no node: `release` and `sign` sign, `transfer` pushes, pulls and inspects, and `rollout` watches. `members`
 //!   reads the members' public listeners, and `verdict` decides from their replies whether a rollout has ended.
+//! - `first` does the work of `release` and `sign` for `team launch`.
 //! - An operator talks to its own node: `list`, and `deploy`, which also rolls back and approves.
 //! - `preview` tells both what an activation does to questions and operators.
 //! - `artifact` reads and writes the files, and `text` prints what others wrote.
@@ -9,6 +10,7 @@
 mod artifact;
 mod deploy;
 mod error;
+mod first;
 mod list;
 mod members;
 mod preview;
@@ -24,7 +26,9 @@ use clap::Subcommand;
 use eigenshift_devkit::author::{self, AuthorCommand};
 
 pub(crate) use self::error::PluginError;
+pub(crate) use self::first::FirstRelease;
 pub(crate) use self::members::{Members, Replies, View};
+pub(crate) use self::sign::parse_signature;
 use crate::client::AvsArgs;
 use crate::{CliError, avs};
 

@@ -11,6 +11,7 @@ use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_config::{number_parser, parse_address};
 use eigenshift_ledger::Rules;
 use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
+use eigenshift_plugin::Manifest;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_release::{Descriptor, Publishers, Release, ReleaseError, Shadow, Source};
 use eigenshift_service::keys::{self, KeyError};
@@ -138,10 +139,7 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let former = Former::or_release(active, &earlier, &service, &args.registry);
     args.schema.check(&bundle, sequence, former).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
-    permissions::print(&manifest, &permitted);
-    for conflict in conflicts(&manifest, &deployment) {
-        logs::warn(&conflict);
-    }
+    print_needs(&manifest, &permitted, &deployment);
     let wallet = args.publisher_key.as_deref().map(|key| open_key(key, &args.password, &service)).transpose()?;
     if let Some(account) = wallet.as_ref().map(Wallet::address) {
         println!("publisher        {account}");
@@ -167,6 +165,14 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     block_in_place(|| artifact::write(&args.out, &release.encode()))?;
     println!("wrote {}", args.out.display());
     print_next_steps(&release, &args.out, publishers.as_ref())
+}
+
+/// Prints what a version asks for, and warns of what the cluster cannot give it. `permitted` are the active version's permissions.
+pub(super) fn print_needs(manifest: &Manifest, permitted: &[String], deployment: &Deployment) {
+    permissions::print(manifest, permitted);
+    for conflict in conflicts(manifest, deployment) {
+        logs::warn(&conflict);
+    }
 }
 
 /// Returns who may sign. The cluster may have changed its publishers since the descriptor was written, so a member's word counts, except

@@ -35,9 +35,9 @@ pub struct SignArgs {
 
 #[derive(Debug, thiserror::Error)]
 #[error("a signature has 130 hexadecimal digits: copy the whole output of `cast wallet sign`")]
-struct SignatureSyntax;
+pub(crate) struct SignatureSyntax;
 
-fn parse_signature(text: &str) -> Result<[u8; 65], SignatureSyntax> {
+pub(crate) fn parse_signature(text: &str) -> Result<[u8; 65], SignatureSyntax> {
     let text = text.trim();
     let mut signature = [0; 65];
     hex::decode_to_slice(text.strip_prefix("0x").unwrap_or(text), &mut signature).map_err(|_| SignatureSyntax)?;

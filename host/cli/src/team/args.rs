@@ -1,6 +1,6 @@
 //! The arguments that the team commands share.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
@@ -51,6 +51,11 @@ pub(super) struct DeliveryArgs {
 }
 
 impl DeliveryArgs {
+    /// Returns the password options for another key. `--password-file` belongs to `--key`, if there is one.
+    pub(super) fn password_of(&self, other: &Path) -> PasswordArgs {
+        if self.key.as_deref().is_none_or(|key| key == other) { self.password.clone() } else { PasswordArgs::default() }
+    }
+
     pub(super) fn open(&self) -> Result<Delivery, CliError> {
         Ok(match (&self.key, &self.safe) {
             _ if self.dry_run => Delivery::DryRun,

@@ -1,6 +1,7 @@
 //! Follows "Launch an AVS" and "Pay rewards" with real processes, on EigenLayer's own contracts, with a genuine Safe as the owner.
 
 mod contracts;
+mod first_release;
 mod operator;
 mod rehearsal;
 mod releases;
@@ -24,6 +25,8 @@ use crate::joining::shown;
 use crate::operators::write;
 
 const LAUNCH: &str = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --safe batch.json";
+const SYNC: &str =
+    "eigenshift team sync launch.toml --rpc $rpc --source-rpc $source_rpc --member $member --safe batch.json";
 const STATUS: &str = "eigenshift team status launch.toml --rpc $rpc --source-rpc $source_rpc";
 const ALLOW: &str = "eigenshift team allow launch.toml $operator --sender $sender --rpc $rpc --source-rpc $source_rpc --safe batch.json";
 const EJECT: &str = "eigenshift team eject launch.toml $operator --rpc $rpc --source-rpc $source_rpc --safe batch.json";
@@ -47,30 +50,14 @@ sol! {
 /// Launches the AVS, publishes its first version, and has four operators join. The second one is a Safe.
 async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>) {
     let mut operators = Operator::prepare_four(&rehearsal).await;
-    rehearsal.write_launch_file(&operators[..3]);
-
-    let before = rehearsal.folder_listing();
-    let dry_run = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --dry-run";
-    assert_shown(PAGE, dry_run, &rehearsal.follow(dry_run).success());
-    assert_eq!(rehearsal.folder_listing(), before, "a dry run writes nothing");
-    assert_shown(PAGE, LAUNCH, &rehearsal.follow_with_safe(LAUNCH).await);
-    let said = rehearsal.follow(LAUNCH).success();
-    assert!(!rehearsal.has_batch(), "a finished launch has no transactions: {said}");
+    first_release::init(&rehearsal, &operators[..3]);
+    first_release::launch(&rehearsal).await;
 
     rehearsal.set("operator", operators[3].account);
     rehearsal.set("sender", operators[3].sender.address());
     assert_shown(PAGE, ALLOW, &rehearsal.follow_with_safe(ALLOW).await);
-    rehearsal.write_launch_file(&operators);
-
-    rehearsal.set("service_manager", rehearsal.locked("service-manager"));
-    rehearsal
-        .follow("eigenshift plugin release --id my-avs --chain-id $chain_id --service-manager $service_manager --sequence 0 --unsigned")
-        .success();
-    let publish = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --release release.wasm";
-    rehearsal.sign_release(0);
-    assert_undersigned(&rehearsal.follow(publish));
-    rehearsal.sign_release(2);
-    assert_shown(PAGE, publish, &rehearsal.follow(publish).success());
+    let listed = format!("{}\n[[operators]]\naddress = \"{}\"\n", rehearsal.text("launch.toml"), operators[3].account);
+    write(&rehearsal.team, "launch.toml", &listed);
 
     for joined in 0..operators.len() {
         operators[joined].join(&rehearsal, joined == 0).await;
@@ -79,9 +66,10 @@ async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>)
         };
         operator::until_all(&rehearsal, &operators[..=joined], "the operators are voters", all_vote).await;
         rehearsal.set("member", operators[0].url());
-        rehearsal
-            .follow("eigenshift avs describe --member $member --id my-avs --channel $channel --out my-avs.toml")
-            .success();
+        assert_shown(PAGE, SYNC, &rehearsal.run(&format!("{SYNC} --yes")).success());
+        if rehearsal.has_batch() {
+            rehearsal.execute_batch().await;
+        }
     }
     rehearsal.until_table_has(&operators).await;
     (rehearsal, operators)

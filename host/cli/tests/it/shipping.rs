@@ -209,7 +209,8 @@ impl Operator {
         // Without --config, the command would use the machine's own configuration in /etc, if there is one.
         let join = format!(
             "avs join squares.toml --rpc {} --operator {} --contract {} {flags} --config node.toml --poll 100ms --channel-every 1s \
-             --channel-credentials {CREDENTIALS} --channel-addresses 127.0.0.1=127.0.0.1 --raft {raft} --http {http} --admin {admin}",
+             --channel-credentials {CREDENTIALS} --channel-addresses 127.0.0.1=127.0.0.1 --raft {raft} --http {http} --admin {admin} \
+             --no-doctor",
             workspace.chain_node.url(),
             account.address(),
             workspace.forwarder,

@@ -22,7 +22,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// Below the ports that systems give to outgoing connections, one of which could otherwise take a node's port before it listens.
 const PORTS: std::ops::Range<u16> = 18_100..19_100;
 /// The registry is on loopback, and so may be the team's stand-ins for web services.
-const LOCAL_FLAGS: &str = "--poll 250ms --channel-every 1s --channel-addresses 127.0.0.1=127.0.0.1 \
+const LOCAL_FLAGS: &str = "--no-doctor --poll 250ms --channel-every 1s --channel-addresses 127.0.0.1=127.0.0.1 \
     --http-addresses 127.0.0.1=127.0.0.1 --http-addresses localhost=127.0.0.1 --http-addresses localhost=::1";
 
 pub(super) struct Operator {

@@ -13,7 +13,6 @@ use eigenshift_chain::Wallet;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::safe::Safe;
-use eigenshift_testing::docs::markdown;
 use eigenshift_testing::nodes::{Anvil, Client, Miner, files};
 use eigenshift_testing::process::{Finished, Running, finish, of_release, private_folder};
 use eigenshift_testing::registry::Server;
@@ -43,7 +42,7 @@ pub struct Rehearsal {
     pub token: Address,
     pub kind: RegistryKind,
     /// The section `[eigenlayer]` that the rehearsal has printed.
-    section: String,
+    pub section: String,
     /// The values of the page's shell variables.
     variables: BTreeMap<&'static str, String>,
     _registry: Server,
@@ -59,7 +58,7 @@ impl Deref for Rehearsal {
     }
 }
 
-fn publisher(number: usize) -> Wallet {
+pub fn publisher(number: usize) -> Wallet {
     Wallet::from_bytes(&keccak256(format!("publisher {number}")).0).unwrap()
 }
 
@@ -100,7 +99,6 @@ impl Rehearsal {
         let variables = BTreeMap::from([
             ("rpc", rpc.clone()),
             ("source_rpc", rpc),
-            ("chain_id", "31337".to_owned()),
             ("channel", registry.oci("team/my-avs:stable")),
         ]);
         let miner = testbed.mine();
@@ -148,16 +146,15 @@ impl Rehearsal {
         file["eigenlayer"][key].as_str().unwrap().parse().unwrap()
     }
 
-    /// Writes the page's launch file with this chain's accounts and contracts.
+    /// Writes a launch file by hand, for a release without `team init`.
     pub fn write_launch_file(&self, operators: &[Operator]) {
-        let example = markdown::blocks(PAGE).into_iter().find(|block| block.info == "toml").unwrap().lines.join("\n");
-        let mut text = example.split("[eigenlayer]").next().unwrap().replace("8453", "31337");
-        text = text.replace("\"operator-set\"", &json!(self.kind).to_string());
-        text = text.replace("oci://registry.example.org/team/my-avs:stable", &self.variables["channel"]);
-        text = text.replace(&Address::repeat_byte(0x11).to_string(), &self.safe.address.to_string());
-        for (number, byte) in [0x22, 0x33, 0x44].into_iter().enumerate() {
-            text = text.replace(&Address::repeat_byte(byte).to_string(), &publisher(number).address().to_string());
-        }
+        let mut text = format!(
+            "id = 'my-avs'\nchain-id = 31337\nowner = '{}'\nregistry-kind = {}\npublishers = ['{}']\n\
+             contract.artifact = 'out/MyAvs.sol/MyAvs.json'\n",
+            self.safe.address,
+            json!(self.kind),
+            publisher(0).address(),
+        );
         text += &self.section;
         for operator in operators {
             text += &format!(
@@ -172,38 +169,58 @@ impl Rehearsal {
     /// Runs a command that stands on one of the two pages.
     pub fn follow(&self, line: &str) -> Finished {
         assert!(PAGE.lines().chain(REWARDS_PAGE.lines()).any(|on_page| on_page == line), "the pages lack `{line}`");
+        self.run(line)
+    }
+
+    pub fn run(&self, line: &str) -> Finished {
+        finish(&mut self.command(line), STEP_TIMEOUT)
+    }
+
+    /// Expands the line's variables.
+    pub fn command(&self, line: &str) -> Command {
         let expand = |word| str::strip_prefix(word, '$').map_or(word, |variable| self.variables[variable].as_str());
         let mut command = of_release(&self.program, &self.team, line.split(' ').skip(1).map(expand));
         // Keeps the user's own credentials out of the test.
-        finish(command.env("DOCKER_CONFIG", &self.team), STEP_TIMEOUT)
+        command.env("DOCKER_CONFIG", &self.team);
+        command
     }
 
     pub fn has_batch(&self) -> bool {
         self.team.join("batch.json").exists()
     }
 
-    /// Runs a command that writes a batch, and has two of the Safe's three owners execute it. Returns the output of all rounds.
+    /// Has two of the Safe's three owners execute the batch, and deletes it.
+    pub async fn execute_batch(&self) {
+        let batch = self.team.join("batch.json");
+        self.safe.execute_file(&self.payer(), &batch).await.unwrap();
+        fs::remove_file(batch).unwrap();
+    }
+
+    /// Runs a command that writes a batch, and has the Safe execute it. Returns the output of all rounds.
     pub async fn follow_with_safe(&self, line: &str) -> String {
         let mut output = String::new();
         loop {
-            let said = self.follow(line).success();
+            let said = self.run(line).success();
             println!("{said}");
             output.push_str(&said);
-            let batch = self.team.join("batch.json");
-            self.safe.execute_file(&self.payer(), &batch).await.unwrap();
-            fs::remove_file(batch).unwrap();
+            self.execute_batch().await;
             if !said.contains("delivers the others") {
                 return output;
             }
         }
     }
 
-    /// Has a publisher sign the typed data with Foundry's `cast`, and adds the signature to the release.
-    pub fn sign_release(&mut self, number: usize) {
+    /// Has a publisher sign the typed data with Foundry's `cast`.
+    pub fn signature(&self, number: usize) -> String {
         let mut cast = Command::new(chain_tools::install(&Workspace::find().unwrap()).unwrap().cast);
         cast.args(["wallet", "sign", "--data", "--from-file", "release.eip712.json", "--private-key"]);
         cast.arg(hex::encode(publisher(number).to_bytes().as_slice())).current_dir(&self.team);
-        self.set("signature", finish(&mut cast, STEP_TIMEOUT).success().trim());
+        finish(&mut cast, STEP_TIMEOUT).success().trim().to_owned()
+    }
+
+    pub fn sign_release(&mut self, number: usize) {
+        let signature = self.signature(number);
+        self.set("signature", signature);
         self.follow("eigenshift plugin sign release.wasm --signature $signature").success();
     }
 

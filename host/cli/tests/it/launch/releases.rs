@@ -54,7 +54,7 @@ async fn mixed_a_launch_since_0_4_is_not_repeated_and_admits_another_operator() 
     let before = addresses(&rehearsal);
 
     rehearsal.program = PROGRAM.into();
-    let said = rehearsal.follow(LAUNCH).success();
+    let said = rehearsal.run(LAUNCH).success();
     assert!(!rehearsal.has_batch(), "a finished launch has no transactions: {said}");
     rehearsal.set("operator", operators[3].account);
     rehearsal.set("sender", operators[3].sender.address());
