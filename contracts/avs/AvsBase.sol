@@ -83,24 +83,41 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @param proof the signature over `digest`, in the registry's encoding; empty inside a batch
     function answer(Question calldata question, bytes calldata response, bytes calldata proof) external {
         uint256 startGas = gasleft();
-        if (_swapAnswerLock(true)) revert ReentrantAnswer();
+        if (_takeAnswerLock()) revert ReentrantAnswer();
         bytes32 questionHash = _withAvsSchema(_requireUnanswered(question));
-        if (_avsStorage().unanswered[question.index] != questionHash) revert AskedUnderOtherSchema(question.index);
+        uint32 index = question.index;
+        if (_avsStorage().unanswered[index] != questionHash) revert AskedUnderOtherSchema(index);
         // forge-lint: disable-next-line(block-timestamp)
-        if (block.timestamp > question.deadline) revert ResponseWindowClosed(question.index, question.deadline);
+        if (block.timestamp > question.deadline) revert ResponseWindowClosed(index, question.deadline);
         _requireThreshold(_answerDigest(questionHash, response), question.createdBlock, proof);
-        delete _avsStorage().unanswered[question.index];
-        emit Answered(question.index, response);
+        delete _avsStorage().unanswered[index];
+        emit Answered(index, response);
         _onAnswer(question, response);
         if (question.consumer != address(0)) _callConsumer(question, _callbackData(question, response));
         _afterAnswer(question, startGas);
-        _swapAnswerLock(false);
+        assembly ("memory-safe") {
+            tstore(AVS_SLOT, 0)
+        }
+    }
+
+    /// @inheritdoc Batches
+    /// @dev If all its questions are answered, it reverts with `AllCallsFailed` before the signature check. A sender
+    /// whose batch was copied then pays for little more than calldata.
+    function submitBatch(
+        uint32 referenceBlock,
+        bytes calldata quorumNumbers,
+        bytes32[] calldata digests,
+        bytes calldata proof,
+        bytes[] calldata calls
+    ) public virtual override {
+        _requireOpenBatchCall(calls);
+        super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
     }
 
     /// @notice Returns what operators sign. It covers the chain, this contract, the question, the schema and the
     /// response.
     function digest(Question calldata question, bytes calldata response) public view returns (bytes32) {
-        return _answerDigest(_withAvsSchema(keccak256(abi.encode(question))), response);
+        return _answerDigest(_withAvsSchema(_hashAvsQuestion(question)), response);
     }
 
     /// @notice Returns whether a question has an answer. It stays false for one that missed its deadline.
@@ -218,10 +235,11 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @dev Reverts unless exactly this question was asked and has no answer. It may have expired, or have another
     /// schema: its fee must remain reclaimable.
     function _requireUnanswered(Question calldata question) internal view returns (bytes32 questionHash) {
-        questionHash = keccak256(abi.encode(question));
-        if ((_avsStorage().unanswered[question.index] ^ questionHash) & ~AVS_SCHEMA_MASK != 0) {
-            if (isAnswered(question.index)) revert AlreadyAnswered(question.index);
-            revert UnknownRequest(question.index);
+        questionHash = _hashAvsQuestion(question);
+        uint32 index = question.index;
+        if ((_avsStorage().unanswered[index] ^ questionHash) & ~AVS_SCHEMA_MASK != 0) {
+            if (isAnswered(index)) revert AlreadyAnswered(index);
+            revert UnknownRequest(index);
         }
     }
 
@@ -248,6 +266,38 @@ abstract contract AvsBase is Batches, NotesTables {
         return false;
     }
 
+    /// @dev An ordinary batch ends the search at its first call, whose answer reads the same slot anyway.
+    function _requireOpenBatchCall(bytes[] calldata calls) private view {
+        for (uint256 i = 0; i < calls.length; i++) {
+            bytes calldata data = calls[i];
+            bytes4 selector;
+            uint32 index;
+            // A call that is too short for these reads fails whatever they return.
+            assembly ("memory-safe") {
+                selector := calldataload(data.offset)
+                let arguments := add(data.offset, 4)
+                index := calldataload(add(arguments, calldataload(arguments)))
+            }
+            if (selector != this.answer.selector || _avsStorage().unanswered[index] != 0) return;
+        }
+        revert AllCallsFailed();
+    }
+
+    /// @dev `keccak256(abi.encode(question))`, for less gas. A field with excess bits gives a hash that no question has.
+    function _hashAvsQuestion(Question calldata question) private pure returns (bytes32 hash) {
+        bytes calldata request = question.request;
+        assembly ("memory-safe") {
+            let buffer := mload(0x40)
+            mstore(buffer, 0x20)
+            calldatacopy(add(buffer, 0x20), question, 0xa0)
+            mstore(add(buffer, 0xc0), 0xc0)
+            mstore(add(buffer, 0xe0), request.length)
+            calldatacopy(add(buffer, 0x100), request.offset, request.length)
+            mstore(add(add(buffer, 0x100), request.length), 0)
+            hash := keccak256(buffer, and(add(request.length, 0x11f), not(0x1f)))
+        }
+    }
+
     function _requireThreshold(bytes32 signedDigest, uint32 referenceBlock, bytes calldata proof) private {
         bytes memory quorumNumbers = quorums();
         if (quorumNumbers.length == 0) revert ThresholdNotMet(0, 0);
@@ -256,7 +306,10 @@ abstract contract AvsBase is Batches, NotesTables {
         uint256 percentage = thresholdPercentage();
         for (uint256 i = 0; i < quorumNumbers.length; i++) {
             uint256 stake = signed[i];
-            if (stake == 0 || stake * 100 < total[i] * percentage) revert ThresholdNotMet(signed[i], total[i]);
+            // Stakes have 96 bits.
+            unchecked {
+                if (stake == 0 || stake * 100 < total[i] * percentage) revert ThresholdNotMet(signed[i], total[i]);
+            }
         }
     }
 
@@ -284,14 +337,23 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @dev The chain id comes first, so that no response's digest can equal a batch's.
-    function _answerDigest(bytes32 questionHash, bytes calldata response) private view returns (bytes32) {
-        return keccak256(abi.encode(block.chainid, address(this), questionHash, keccak256(response)));
+    function _answerDigest(bytes32 questionHash, bytes calldata response) private view returns (bytes32 hash) {
+        // keccak256(abi.encode(block.chainid, address(this), questionHash, keccak256(response)))
+        assembly ("memory-safe") {
+            let buffer := mload(0x40)
+            calldatacopy(buffer, response.offset, response.length)
+            mstore(add(buffer, 0x60), keccak256(buffer, response.length))
+            mstore(buffer, chainid())
+            mstore(add(buffer, 0x20), address())
+            mstore(add(buffer, 0x40), questionHash)
+            hash := keccak256(buffer, 0x80)
+        }
     }
 
-    function _swapAnswerLock(bool locked) private returns (bool wasLocked) {
+    function _takeAnswerLock() private returns (bool wasLocked) {
         assembly ("memory-safe") {
             wasLocked := tload(AVS_SLOT)
-            tstore(AVS_SLOT, locked)
+            tstore(AVS_SLOT, 1)
         }
     }
 

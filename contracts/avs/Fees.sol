@@ -95,7 +95,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     error ResponseWindowOpen(uint32 index, uint256 deadline);
     /// @notice The fee has been reclaimed already.
     error NothingToReclaim(uint32 index);
-    /// @notice The account refuses ether. It keeps its credit.
+    /// @notice This recipient cannot take the ether, and the credit stays. Its holder can call `withdrawTo`.
     error WithdrawalFailed(address account);
     /// @notice `answerGas` must be at least 21,000, and `minGasPrice` at least 1.
     error InvalidTerms();
@@ -110,8 +110,10 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     uint256 private constant UNPRICED_BYTES = 1024;
     /// @dev What an answer uses before and after the measurement, without its transfers or its payer's credit. It is
     /// computation, warm access and events, so forks leave it alone. It suffices without the optimizer.
-    uint256 private constant UNMEASURED_GAS = 4850;
-    uint256 private constant CREDIT_GAS = 2470;
+    uint256 private constant UNMEASURED_GAS = 4200;
+    uint256 private constant CREDIT_GAS = 2070;
+    /// @dev What paying a batch's held change uses besides the transfer.
+    uint256 private constant HELD_GAS = 400;
     /// @dev Warm access to a wallet's delegate, and the stipend that its code may use.
     uint256 private constant DELEGATE_GAS = 2400;
     /// @dev Covers the end of an answer under Amsterdam, and `AvsBase`'s own margin for the callback. The worst case has
@@ -119,10 +121,16 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     uint256 private constant SETTLEMENT_GAS = 520_000;
     /// @dev What `refundsAsker` uses outside its measurement, with the transfer.
     uint256 private constant ASK_REFUND_GAS = 12_000;
+    uint256 private constant HELD_WEI = type(uint96).max;
 
     address private immutable _firstOwner;
 
     bool private transient _isSponsored;
+    address private transient _namedPayer;
+    /// @dev What a batch pays at its end, to save transfers: all refunds, and the change of one wallet that has asked
+    /// repeatedly. Each has the account above `HELD_WEI`, and is zero outside a batch.
+    uint256 private transient _heldRefunds;
+    uint256 private transient _heldChange;
 
     modifier onlyOwner() {
         _requireFeesOwner();
@@ -158,12 +166,13 @@ abstract contract Fees is AvsBase, ReceiptMeter {
 
     /// @notice Sends an account its credit. Anybody may call it, so a running node's account needs no transaction.
     function withdraw(address account) external {
-        if (account == address(this)) revert WithdrawalFailed(account);
-        uint256 amount = credits(account);
-        _debit(account, amount);
-        emit Withdrawn(account, amount);
-        // Without an amount, anybody could make this contract call any address.
-        if (amount != 0 && !_transfer(account, amount, gasleft())) revert WithdrawalFailed(account);
+        _withdrawFeeCredit(account, account);
+    }
+
+    /// @notice Sends the caller's credit to another account. A contract without `receive` gets its change this way.
+    function withdrawTo(address recipient) external {
+        if (recipient == address(0) || recipient == address(this)) revert WithdrawalFailed(recipient);
+        _withdrawFeeCredit(msg.sender, recipient);
     }
 
     /// @notice Lists or unlists a sender. If everybody got refunds, copying a pending answer would cost nothing.
@@ -203,7 +212,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         emit OwnershipTransferred(msg.sender, newOwner);
     }
 
-    /// @dev Notes what the batch's answers share. `_runBatchCall` divides it.
+    /// @dev Notes what the batch's answers share, which `_runBatchCall` divides. Then pays what they have held back.
     function submitBatch(
         uint32 referenceBlock,
         bytes calldata quorumNumbers,
@@ -212,7 +221,15 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         bytes[] calldata calls
     ) public override {
         _meterBatch(calls);
+        _heldRefunds = uint256(uint160(msg.sender)) << 96;
         super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
+        _meterBatchCallEnd();
+        uint256 refunds = _heldRefunds & HELD_WEI;
+        uint256 change = _heldChange;
+        _heldRefunds = _heldChange = 0;
+        if (refunds != 0) _payFeeSender(refunds);
+        // forge-lint: disable-next-line(unsafe-typecast)
+        if (change & HELD_WEI != 0) _payFeePayer(address(uint160(change >> 96)), change & HELD_WEI);
     }
 
     /// @notice Returns the least that a question must pay in this block. It covers a doubling of the base fee. All that
@@ -224,8 +241,8 @@ abstract contract Fees is AvsBase, ReceiptMeter {
 
     /// @notice Like `fee`, for a request whose encoding may be longer than 1,024 bytes.
     function feeForRequest(uint32 callbackGas, uint256 requestBytes) public view returns (uint256) {
-        (Terms memory current, FeeSettlement memory most) =
-            _feeLimits(_feesStorage().termsId, callbackGas, requestBytes);
+        Terms memory current = terms();
+        FeeSettlement memory most = _feeLimits(current, _feesStorage().termsId, callbackGas, requestBytes);
         uint256 price = 2 * block.basefee + current.maxTip;
         if (price < current.minGasPrice) price = current.minGasPrice;
         return most.maxGas * price + most.dataFee + current.premium;
@@ -239,7 +256,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
 
     /// @notice Returns the prices of new questions.
     function feePrices() public view returns (FeePrices memory) {
-        return _feePrices(_feesStorage().termsId);
+        return _feesStorage().prices[_feesStorage().termsId];
     }
 
     /// @notice Returns the terms of new questions.
@@ -268,7 +285,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
 
     /// @notice Returns the sum of all escrows and credits. Never spend this part of the balance.
     function reserved() public view returns (uint256) {
-        return _feesStorage().reserved;
+        return _feesStorage().reserved + (_heldRefunds & HELD_WEI) + (_heldChange & HELD_WEI);
     }
 
     /// @dev Asks at the expense of the owner's sponsorship, as for a scheduled question. Restrict who may call it, or when.
@@ -277,9 +294,21 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         return _ask(request);
     }
 
+    /// @dev Like `_ask`, but `payer` gets the change, or the reclaimed fee. Offer it to callers that cannot receive
+    /// ether, such as routers. Zero means the caller. An override of `_payment` must call `super` to keep it working.
+    function _askWithPayer(address payer, bytes memory request, address consumer, uint32 callbackGas)
+        internal
+        returns (uint32 index)
+    {
+        _namedPayer = payer;
+        index = _ask(request, consumer, callbackGas);
+        _namedPayer = address(0);
+    }
+
     /// @dev Returns who gets the change, and how much of `msg.value` pays for this question.
     function _payment(Question memory) internal virtual returns (address payer, uint256 amount) {
-        return (msg.sender, msg.value);
+        payer = _namedPayer;
+        return (payer == address(0) ? msg.sender : payer, msg.value);
     }
 
     /// @dev The terms until the owner sets others. They must be valid for `setTerms`.
@@ -293,7 +322,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         if (amount < needed) revert InsufficientFee(amount, needed);
         if (amount > type(uint72).max) revert FeeTooHigh(amount);
         _requireReceived(amount);
-        _setFeesReserved(reserved() + amount);
+        _changeFeesReserved(amount, 0);
         FeesStorage storage state = _feesStorage();
         state.isUsed = true;
         // forge-lint: disable-next-line(unsafe-typecast)
@@ -307,19 +336,19 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         (address payer, uint256 amount, uint24 termsId, uint256 clearingGas) = _release(index);
         // The question was asked before an upgrade added fees.
         if (amount == 0) return;
-        (Terms memory agreed, FeeSettlement memory settlement) =
-            _feeLimits(termsId, question.callbackGas, question.request.length);
-        _creditFeesOwner(agreed.premium);
-        settlement.change = amount - agreed.premium;
+        Terms memory agreed = _terms(termsId);
+        if (agreed.premium != 0) {
+            _credit(owner(), agreed.premium);
+            amount -= agreed.premium;
+        }
         if (!isRefundable(msg.sender)) {
-            _returnFee(payer, settlement.change, termsId);
+            _returnFee(payer, amount, termsId);
             return;
         }
-        settlement.gasPrice = _min(tx.gasprice, block.basefee + agreed.maxTip);
+        FeeSettlement memory settlement = _feeLimits(agreed, termsId, question.callbackGas, question.request.length);
+        settlement.change = amount;
         settlement.measuredUntil = startGas;
-        uint256 refund = _payChange(settlement, payer, _meterAnswer(clearingGas));
-        emit Refunded(index, msg.sender, refund);
-        if (!_transfer(msg.sender, refund, 0)) _credit(msg.sender, refund);
+        emit Refunded(index, msg.sender, _settleFee(settlement, payer, _meterAnswer(clearingGas)));
     }
 
     /// @dev A consumer may use little gas in the estimate, and all of it on chain. The answer must still end, so an
@@ -340,30 +369,57 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         if (gasleft() < needed) revert InsufficientCallbackGas(needed);
     }
 
-    function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool succeeded) {
+    function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool) {
         _meterBatchCall(position, data.length);
-        succeeded = super._runBatchCall(position, data);
-        _meterBatchCallEnd();
+        return super._runBatchCall(position, data);
     }
 
-    /// @dev Gives the payer all but the refund. Whatever the payer can make expensive happens before the measurement ends.
-    function _payChange(FeeSettlement memory settlement, address payer, uint256 transferGas)
+    /// @dev Pays the sender and the payer. The first answer that holds back a payment is billed for its transfer.
+    function _settleFee(FeeSettlement memory settlement, address payer, uint256 transferGas)
         private
         returns (uint256 refund)
     {
         unchecked {
+            uint256 held = _heldRefunds;
+            if (held == 0 || held >> 96 != uint160(msg.sender)) {
+                refund = _payChange(settlement, payer, transferGas, transferGas);
+                _payFeeSender(refund);
+            } else {
+                refund = _payChange(settlement, payer, transferGas, held & HELD_WEI == 0 ? transferGas : 0);
+                _heldRefunds = held + refund;
+            }
+        }
+    }
+
+    /// @dev Gives the payer all but the refund. Whatever the payer can make expensive happens before the measurement ends.
+    function _payChange(FeeSettlement memory settlement, address payer, uint256 transferGas, uint256 senderGas)
+        private
+        returns (uint256 refund)
+    {
+        unchecked {
+            uint256 held = _heldChange;
+            if (held != 0 && held >> 96 == uint160(payer)) {
+                refund = _refundDue(settlement, senderGas + (held & HELD_WEI == 0 ? transferGas + HELD_GAS : 0));
+                _heldChange = held + settlement.change - refund;
+                return refund;
+            }
             // The first transfer to an address creates its account.
             if (payer.codehash == 0 && _transfer(payer, 1, 0)) settlement.change--;
             uint256 change = settlement.change;
             if (_isFeeWallet(payer)) {
-                refund = _refundDue(settlement, 2 * transferGas + (payer.code.length == 0 ? 0 : DELEGATE_GAS));
+                // Only an account without code that takes this transfer is sure to take another at the batch's end.
+                if (payer.code.length != 0) transferGas += DELEGATE_GAS;
+                else if (held & HELD_WEI == 0 && _heldRefunds != 0) _heldChange = uint256(uint160(payer)) << 96;
+                refund = _refundDue(settlement, senderGas + transferGas);
                 if (_transfer(payer, change - refund, 0)) return refund;
+                _heldChange = held;
             }
             mapping(address => uint256) storage all = _feesStorage().credits;
             all[payer] += change;
-            refund = _refundDue(settlement, transferGas + CREDIT_GAS);
+            refund = _refundDue(settlement, senderGas + CREDIT_GAS);
             all[payer] -= refund;
-            _noteFeeCredit(payer, change - refund);
+            _changeFeesReserved(change, refund);
+            emit FeeCredited(payer, change - refund);
         }
     }
 
@@ -380,10 +436,27 @@ abstract contract Fees is AvsBase, ReceiptMeter {
 
     /// @dev Ends a question without a refund. Returns what its payer got.
     function _returnFee(address payer, uint256 amount, uint24 termsId) private returns (uint256 returned) {
-        uint256 kept = _min(amount - 1, _feePrices(termsId).nonrefundable);
-        _creditFeesOwner(kept);
+        uint256 kept = _min(amount - 1, _feesStorage().prices[termsId].nonrefundable);
+        if (kept != 0) _credit(owner(), kept);
         returned = amount - kept;
-        if (!_isFeeWallet(payer) || !_transfer(payer, returned, 0)) _credit(payer, returned);
+        _payFeePayer(payer, returned);
+    }
+
+    function _payFeePayer(address payer, uint256 amount) private {
+        if (!_isFeeWallet(payer) || !_transfer(payer, amount, 0)) _credit(payer, amount);
+    }
+
+    function _payFeeSender(uint256 amount) private {
+        if (!_transfer(msg.sender, amount, 0)) _credit(msg.sender, amount);
+    }
+
+    function _withdrawFeeCredit(address account, address recipient) private {
+        if (account == address(this)) revert WithdrawalFailed(account);
+        uint256 amount = credits(account);
+        _debit(account, amount);
+        emit Withdrawn(account, amount);
+        // Without an amount, anybody could make this contract call any address.
+        if (amount != 0 && !_transfer(recipient, amount, gasleft())) revert WithdrawalFailed(recipient);
     }
 
     /// @dev Whether a key controls the account. A contract always gets a credit, because it may not expect ether.
@@ -396,22 +469,23 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         }
     }
 
-    /// @dev Fills in `maxGas`, `dataFee` and the extra `gasUsed`.
-    function _feeLimits(uint24 id, uint256 callbackGas, uint256 requestBytes)
+    /// @dev Fills in `maxGas`, `gasPrice`, `dataFee` and the extra `gasUsed`.
+    function _feeLimits(Terms memory agreed, uint24 id, uint256 callbackGas, uint256 requestBytes)
         private
         view
-        returns (Terms memory agreed, FeeSettlement memory settlement)
+        returns (FeeSettlement memory settlement)
     {
-        agreed = _terms(id);
-        FeePrices memory prices = _feePrices(id);
-        uint256 pricedBytes = requestBytes - _min(requestBytes, UNPRICED_BYTES);
-        settlement.maxGas = callbackGas + agreed.answerGas + pricedBytes * prices.gasPerByte;
-        settlement.dataFee = agreed.dataFee + pricedBytes * prices.dataFeePerByte;
+        FeePrices storage prices = _feesStorage().prices[id];
         settlement.gasUsed = prices.extraGas;
-    }
-
-    function _feePrices(uint24 id) private view returns (FeePrices memory) {
-        return _feesStorage().prices[id];
+        settlement.dataFee = agreed.dataFee;
+        unchecked {
+            settlement.maxGas = callbackGas + agreed.answerGas;
+            settlement.gasPrice = _min(tx.gasprice, block.basefee + agreed.maxTip);
+        }
+        if (requestBytes <= UNPRICED_BYTES) return settlement;
+        uint256 pricedBytes = requestBytes - UNPRICED_BYTES;
+        settlement.maxGas += pricedBytes * prices.gasPerByte;
+        settlement.dataFee += pricedBytes * prices.dataFeePerByte;
     }
 
     function _setFeeTerms(Terms memory newTerms, FeePrices memory prices) private {
@@ -449,14 +523,13 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         Terms memory current = terms();
         uint256 limit = state.sponsoredPerDay;
         uint256 left = _min(limit - _min(limit, state.sponsoredToday), credits(address(this)));
-        // An account with code can make many calls in one transaction.
-        uint256 intrinsicGas = msg.sender == tx.origin && msg.sender.code.length == 0 ? MIN_ANSWER_GAS : 0;
-        uint256 gasUsed = _min(intrinsicGas + ASK_REFUND_GAS + startGas - gasleft(), current.answerGas);
+        uint256 intrinsicGas = _meterClaim() ? MIN_ANSWER_GAS : 0;
+        uint256 gasUsed = _min(_meterGas(intrinsicGas + ASK_REFUND_GAS + startGas - gasleft()), current.answerGas);
         uint256 refund = _min(gasUsed * _min(tx.gasprice, block.basefee + current.maxTip) + 1, left);
         if (refund == 0) return;
         _drawSponsorship(refund);
         emit Refunded(index, msg.sender, refund);
-        if (!_transfer(msg.sender, refund, 0)) _credit(msg.sender, refund);
+        _payFeeSender(refund);
     }
 
     /// @dev Keeps a `msg.value` that is counted twice from being paid out of other people's escrows.
@@ -479,32 +552,25 @@ abstract contract Fees is AvsBase, ReceiptMeter {
             sstore(escrow.slot, 0)
             clearingGas := sub(clearingGas, gas())
         }
-        _setFeesReserved(reserved() - amount);
-    }
-
-    function _creditFeesOwner(uint256 amount) private {
-        if (amount != 0) _credit(owner(), amount);
+        _changeFeesReserved(0, amount);
     }
 
     function _credit(address account, uint256 amount) private {
         _feesStorage().credits[account] += amount;
-        _noteFeeCredit(account, amount);
-    }
-
-    function _noteFeeCredit(address account, uint256 amount) private {
-        _setFeesReserved(reserved() + amount);
+        _changeFeesReserved(amount, 0);
         emit FeeCredited(account, amount);
     }
 
     function _debit(address account, uint256 amount) private {
         _feesStorage().credits[account] -= amount;
-        _setFeesReserved(reserved() - amount);
+        _changeFeesReserved(0, amount);
     }
 
-    /// @dev `amount` is part of the balance, which is far below 2^128 wei.
-    function _setFeesReserved(uint256 amount) private {
-        // forge-lint: disable-next-line(unsafe-typecast)
-        _feesStorage().reserved = uint128(amount);
+    /// @dev `reserved` is the low half of its slot. It contains `removed`, and the balance is far below 2^128 wei.
+    function _changeFeesReserved(uint256 added, uint256 removed) private {
+        assembly ("memory-safe") {
+            sstore(FEES_SLOT, sub(add(sload(FEES_SLOT), added), removed))
+        }
     }
 
     /// @dev The recipient gets `gasLimit`, plus the EVM's stipend of 2,300, which cannot change storage.
@@ -515,8 +581,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     }
 
     function _terms(uint24 id) private view returns (Terms memory) {
-        if (id == 0) return _defaultTerms();
-        return _feesStorage().terms[id];
+        return id == 0 ? _defaultTerms() : _feesStorage().terms[id];
     }
 
     /// @dev Uses the same gas for all values.

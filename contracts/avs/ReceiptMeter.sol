@@ -4,63 +4,64 @@ pragma solidity ^0.8.28;
 /// @title Predicts the gas in the running transaction's receipt, and divides it among its answers
 /// @dev Only for `Fees`. A receipt shows the gas that was spent, less the EVM's capped refund (EIP-3529), but at least
 /// the calldata floor (EIP-7623). Cap and floor apply to the whole transaction, so each answer is billed what it adds to
-/// the running total. All amounts are gas, which is far below 2^64.
+/// the running total, however many calls the transaction makes. Related amounts share a transient slot, because each
+/// access costs 100 gas. Their fields have 64 bits, and are listed from the highest.
 abstract contract ReceiptMeter {
     /// @dev Changing a warm storage slot costs 2,900 gas before the fork Amsterdam, and 10,100 from then on (EIP-8038).
     uint256 private constant AMSTERDAM_WRITE_GAS = 10_000;
     /// @dev What a batch uses outside the measurements: once, and again for each call.
-    uint256 private constant BATCH_GAS = 1450;
-    uint256 private constant BATCH_CALL_GAS = 1000;
+    uint256 private constant BATCH_GAS = 2250;
+    uint256 private constant BATCH_CALL_GAS = 900;
     /// @dev What an ERC-1967 proxy uses besides copying calldata: for each call, and for its first, cold access.
     uint256 private constant PROXY_CALL_GAS = 700;
     uint256 private constant PROXY_COLD_GAS = 4900;
 
     address private immutable _implementation = address(this);
 
-    uint256 private transient _calls;
-    uint256 private transient _allCallBytes;
-    /// @dev The transaction's calldata. A zero byte is one token, and any other four. Zero if the sender has code.
-    uint256 private transient _calldataBytes;
-    uint256 private transient _calldataTokens;
-    /// @dev Spent before a batch's first call. Until then, it is too high by the gas that is left.
+    bool private transient _isTransactionClaimed;
+    /// @dev What a batch's answers divide: the calldata's bytes, its tokens, the bytes of all calls, and their number.
+    /// A zero byte is one token, and any other four.
+    uint256 private transient _shares;
+    /// @dev Each call's share of the gas before a batch's first call. Until then, that gas plus the gas that is left.
     uint256 private transient _sharedGas;
-    /// @dev The length of the running call of a batch. Zero outside a batch.
-    uint256 private transient _callBytes;
-    uint256 private transient _callGas;
-
-    /// @dev The running totals of the answers so far.
-    uint256 private transient _spentGas;
-    uint256 private transient _clearingRefund;
-    uint256 private transient _floorGas;
-    uint256 private transient _billedGas;
+    /// @dev The length of a batch's running call, and the gas that it cannot see. Zero once an answer has taken them.
+    uint256 private transient _call;
+    /// @dev The transaction's gas so far: spent (signed), returned for cleared slots, its floor, and billed.
+    uint256 private transient _totals;
 
     function _meterBatch(bytes[] calldata calls) internal {
         unchecked {
-            uint256 sharedGas = gasleft() + BATCH_GAS;
+            uint256 startGas = gasleft();
             uint256 callBytes;
-            for (uint256 i = 0; i < calls.length; i++) {
-                callBytes += calls[i].length;
+            // The batch checks each call's bounds when it runs that call.
+            assembly ("memory-safe") {
+                let end := add(calls.offset, shl(5, calls.length))
+                for { let head := calls.offset } lt(head, end) { head := add(head, 32) } {
+                    callBytes := add(callBytes, calldataload(add(calls.offset, calldataload(head))))
+                }
             }
-            _meterTransaction(calls.length, callBytes, sharedGas);
+            (uint256 shares, uint256 proxyGas) = _meterTransaction();
+            _shares = shares | callBytes << 64 | calls.length;
+            _sharedGas = startGas + proxyGas + BATCH_GAS;
         }
     }
 
     function _meterBatchCall(uint256 position, uint256 length) internal {
         unchecked {
             uint256 startGas = gasleft();
-            if (position == 0) _sharedGas -= startGas;
-            _callBytes = length;
+            if (position == 0) _sharedGas = (_sharedGas - startGas) / (_shares & type(uint64).max);
             // The call is about to be copied there. Expanding memory now lets its cost be measured.
             assembly ("memory-safe") {
                 mstore(add(mload(0x40), length), 0)
             }
-            startGas += BATCH_CALL_GAS + length * 3 / 32 + _meterProxy(length, 0);
-            _callGas = startGas - gasleft();
+            startGas += _sharedGas + BATCH_CALL_GAS + (length * 3 >> 5) + _meterProxy(length, 0);
+            _call = length << 64 | startGas - gasleft();
         }
     }
 
+    /// @dev Only a batch's last call needs it.
     function _meterBatchCallEnd() internal {
-        _callBytes = 0;
+        _call = 0;
     }
 
     /// @dev Adds an answer's share of what `gasleft()` cannot see. The calls of a batch share calldata by their sizes,
@@ -68,61 +69,88 @@ abstract contract ReceiptMeter {
     /// @param clearingGas what clearing a warm slot has cost. An answer clears two.
     /// @return transferGas the cost of a transfer to a warm account without code
     function _meterAnswer(uint256 clearingGas) internal returns (uint256 transferGas) {
-        unchecked {
-            uint256 weight = _callBytes;
-            _callBytes = 0;
-            if (weight == 0) {
-                weight = 1;
-                _meterTransaction(1, 1, 0);
+        uint256 running = _call;
+        uint256 shares;
+        if (running == 0) {
+            (shares, running) = _meterTransaction();
+            shares |= 1 << 64 | 1;
+            running |= 1 << 64;
+        } else {
+            _call = 0;
+            shares = _shares;
+        }
+        assembly ("memory-safe") {
+            let tokens := shr(192, shl(64, shares))
+            let intrinsic := 21000
+            let floor := mul(10, tokens)
+            let cleared := 9600
+            transferGas := 6800
+            if gt(clearingGas, AMSTERDAM_WRITE_GAS) {
+                // EIP-2780 lowers the intrinsic gas, and EIP-7976 raises the floor.
+                intrinsic := 15000
+                floor := mul(64, shr(192, shares))
+                cleared := 23232
+                transferGas := 9100
             }
-            bool isAmsterdam = clearingGas > AMSTERDAM_WRITE_GAS;
-            // EIP-2780 lowers the intrinsic gas, and EIP-7976 raises the floor.
-            uint256 intrinsic = _calldataBytes == 0 ? 0 : (isAmsterdam ? 15_000 : 21_000) / _calls;
-            uint256 floor = isAmsterdam ? 64 * _calldataBytes : 10 * _calldataTokens;
-            // Each of the two divisions rounds down.
-            _floorGas += intrinsic + floor * weight / _allCallBytes + 2;
-            _spentGas += intrinsic + 4 * _calldataTokens * weight / _allCallBytes + _sharedGas / _calls + _callGas;
-            _clearingRefund += isAmsterdam ? 2 * 11_616 : 2 * 4800;
-            return isAmsterdam ? 9100 : 6800;
+            intrinsic := div(mul(intrinsic, gt(tokens, 0)), and(shares, 0xffffffffffffffff))
+            let weight := shr(64, running)
+            let allWeight := and(shr(64, shares), 0xffffffffffffffff)
+            let spent := add(add(intrinsic, div(mul(mul(4, tokens), weight), allWeight)), running)
+            // Each of the floor's two divisions rounds down.
+            floor := add(add(intrinsic, div(mul(floor, weight), allWeight)), 2)
+            // The shift drops the length from `spent`.
+            tstore(_totals.slot, add(tload(_totals.slot), or(shl(192, spent), or(shl(128, cleared), shl(64, floor)))))
         }
     }
 
     /// @dev Adds measured gas, and returns by how much the receipt has grown since the last call.
-    /// @param measuredGas may have wrapped around: from Amsterdam on, undoing an earlier answer's write returns gas
+    /// @param measuredGas may have wrapped around: from Amsterdam on, undoing an earlier write returns gas
     function _meterGas(uint256 measuredGas) internal returns (uint256 growth) {
-        unchecked {
-            uint256 total = _spentGas += measuredGas;
-            total -= total / 5 < _clearingRefund ? total / 5 : _clearingRefund;
-            if (total < _floorGas) total = _floorGas;
-            uint256 billed = _billedGas;
-            if (total < billed) return 0;
-            _billedGas = total;
-            return total - billed;
+        assembly ("memory-safe") {
+            let totals := add(tload(_totals.slot), shl(192, measuredGas))
+            let total := sar(192, totals)
+            let returned := shr(192, shl(64, totals))
+            if slt(sdiv(total, 5), returned) { returned := sdiv(total, 5) }
+            total := sub(total, returned)
+            let floor := shr(192, shl(128, totals))
+            if slt(total, floor) { total := floor }
+            let billed := and(totals, 0xffffffffffffffff)
+            if gt(total, billed) { growth := sub(total, billed) }
+            tstore(_totals.slot, add(totals, growth))
         }
     }
 
-    function _meterTransaction(uint256 calls, uint256 callBytes, uint256 sharedGas) private {
-        // A contract, or an account that delegates to one (EIP-7702), can make many calls in a transaction, and pads
-        // their calldata almost for free.
-        uint256 length = msg.sender == tx.origin && msg.sender.code.length == 0 ? msg.data.length : 0;
-        uint256 tokens;
+    /// @dev Returns whether the caller may bill intrinsic gas and calldata: at most once in a transaction, in which
+    /// `Multicall` can repeat a call. A contract, or an account that delegates to one (EIP-7702), never may, because it
+    /// can call several contracts, and pads their calldata almost for free.
+    function _meterClaim() internal returns (bool isFirst) {
+        isFirst = !_isTransactionClaimed && msg.sender == tx.origin && msg.sender.code.length == 0;
+        if (isFirst) _isTransactionClaimed = true;
+    }
+
+    /// @return shares the calldata's two fields of `_shares`, if they may be billed
+    function _meterTransaction() private returns (uint256 shares, uint256 proxyGas) {
+        uint256 length = _meterClaim() ? msg.data.length : 0;
         assembly ("memory-safe") {
             let ones := div(not(0), 0xff)
-            let lowBits := mul(ones, 0x7f)
-            for { let offset := 0 } lt(offset, length) { offset := add(offset, 32) } {
+            let low := mul(ones, 0x7f)
+            let nonzero := 0
+            for { let offset := 0 } lt(offset, length) { offset := add(offset, 128) } {
+                // Each byte of `sums` counts the nonzero bytes at its position in four words.
                 let word := calldataload(offset)
-                // Each byte of `flags` is 1 if that byte of `word` is not zero. The product sums them in its top byte.
-                let flags := and(shr(7, or(word, add(and(word, lowBits), lowBits))), ones)
-                tokens := add(tokens, shr(248, mul(flags, ones)))
+                let sums := and(shr(7, or(word, add(and(word, low), low))), ones)
+                word := calldataload(add(offset, 32))
+                sums := add(and(shr(7, or(word, add(and(word, low), low))), ones), sums)
+                word := calldataload(add(offset, 64))
+                sums := add(and(shr(7, or(word, add(and(word, low), low))), ones), sums)
+                word := calldataload(add(offset, 96))
+                sums := add(and(shr(7, or(word, add(and(word, low), low))), ones), sums)
+                // The product has their total in its top byte.
+                nonzero := add(nonzero, shr(248, mul(sums, ones)))
             }
-            tokens := add(length, mul(3, tokens))
+            shares := or(shl(192, length), shl(128, add(length, mul(3, nonzero))))
         }
-        _calls = calls;
-        _allCallBytes = callBytes;
-        _calldataBytes = length;
-        _calldataTokens = tokens;
-        _sharedGas = sharedGas + _meterProxy(length, length == 0 ? 0 : PROXY_COLD_GAS);
-        _callGas = _spentGas = _clearingRefund = _floorGas = _billedGas = 0;
+        proxyGas = _meterProxy(length, length == 0 ? 0 : PROXY_COLD_GAS);
     }
 
     function _meterProxy(uint256 length, uint256 coldGas) private view returns (uint256) {

@@ -37,6 +37,28 @@ contract AvsBaseTest is AvsTest {
         answerBatch(avs, 0, new bytes[](1), hex"00", 65);
     }
 
+    function test_aBatchOfAnsweredQuestionsRevertsBeforeItsSignatureCheck() public {
+        _ask();
+        _ask();
+        (uint32 referenceBlock, bytes32[] memory digests, bytes[] memory calls) = batchOf(avs, 0, new bytes[](2));
+        bytes memory wrongProof = certify(0, referenceBlock, 100);
+        answer(avs, 0, "", 100);
+        vm.expectPartialRevert(TestChecker.OtherDigest.selector);
+        avs.submitBatch(referenceBlock, hex"00", digests, wrongProof, calls);
+        answerBatch(avs, 0, new bytes[](2), hex"00", 100);
+        vm.expectPartialRevert(Batches.AllCallsFailed.selector);
+        avs.submitBatch(referenceBlock, hex"00", digests, wrongProof, calls);
+        // Another function's call might succeed.
+        calls[1] = abi.encodeCall(AvsBase.count, ());
+        vm.expectPartialRevert(TestChecker.OtherDigest.selector);
+        avs.submitBatch(referenceBlock, hex"00", digests, wrongProof, calls);
+    }
+
+    function test_theDigestIsTheDocumentedOne(AvsBase.Question memory question, bytes memory response) public view {
+        bytes memory signed = abi.encode(block.chainid, avs, keccak256(abi.encode(question)), keccak256(response));
+        vm.assertTrue(avs.digest(question, response) == keccak256(signed));
+    }
+
     function test_theWindowIncludesItsLastSecond() public {
         _ask();
         uint64 deadline = questionOf(avs, _ask()).deadline;

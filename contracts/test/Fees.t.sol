@@ -1,9 +1,38 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {AvsBase, Fees} from "../avs/Fees.sol";
-import {FeesKit, PaidService, Wallet} from "./FeesFixtures.sol";
+import {Multicall} from "@openzeppelin/contracts/utils/Multicall.sol";
+import {AvsBase, Fees, ICertificateChecker} from "../avs/Fees.sol";
+import {Cheats} from "../testing/Cheats.sol";
+import {FeesKit, PaidService, Router, Wallet} from "./FeesFixtures.sol";
 import {Proxy, Vm, vm} from "./Fixtures.sol";
+
+contract StoringService is PaidService {
+    mapping(uint32 index => uint256) private _answers;
+
+    constructor(ICertificateChecker checker, address owner_) PaidService(checker, owner_) {}
+
+    function _onAnswer(Question calldata question, bytes calldata response) internal override {
+        super._onAnswer(question, response);
+        _answers[question.index] = 144;
+    }
+}
+
+contract LatestConsumer {
+    uint256 private _latest;
+
+    function onAnswer(uint32 index, bytes calldata) external {
+        _latest = index;
+    }
+}
+
+contract Auditor {
+    bool public isAllReserved;
+
+    function onAnswer(uint32, bytes calldata) external {
+        isAllReserved = msg.sender.balance == Fees(msg.sender).reserved();
+    }
+}
 
 contract FeesTest is FeesKit {
     function setUp() public {
@@ -82,6 +111,76 @@ contract FeesTest is FeesKit {
         uint256 refund = _refund(_batchCall(0, responses));
         vm.assertEq(refund + PAYER.balance, 2 ether);
         vm.assertEq(avs.escrowed(0), 1 ether);
+    }
+
+    function test_aRevertingCallbackLeavesItsSiblingsAnsweredAndPaid() public {
+        vm.etch(CONSUMER, hex"5f5ffd");
+        address[5] memory payers = [PAYER, PAYER, OWNER, PAYER, OWNER];
+        for (uint256 i = 0; i < payers.length; i++) {
+            _ask(payers[i], 1 ether, i == 1 ? 50_000 : 0);
+        }
+        uint256 paid = _refund(_batchCall(0, new bytes[](5)));
+        Cheats.Log[] memory logs = recordedLogs();
+        uint256[5] memory refunds;
+        uint256 failures;
+        for (uint256 i = 0; i < logs.length; i++) {
+            if (logs[i].topics[0] == AvsBase.CallbackFailed.selector) failures++;
+            if (logs[i].topics[0] != Fees.Refunded.selector) continue;
+            refunds[uint256(logs[i].topics[1])] = abi.decode(logs[i].data, (uint256));
+        }
+        for (uint32 i = 0; i < refunds.length; i++) {
+            vm.assertTrue(avs.isAnswered(i) && refunds[i] > 1);
+        }
+        vm.assertEq(failures, 1);
+        vm.assertEq(PAYER.balance, 3 ether - refunds[0] - refunds[1] - refunds[3]);
+        vm.assertEq(OWNER.balance, 3 ether - refunds[2] - refunds[4]);
+        vm.assertEq(paid + PAYER.balance + OWNER.balance, 6 ether);
+        vm.assertEq(avs.reserved(), 0);
+    }
+
+    function test_whatABatchHoldsBackIsReservedDuringItsCallbacks() public {
+        vm.etch(CONSUMER, address(new Auditor()).code);
+        _ask(PAYER, 1 ether, 0);
+        _ask(PAYER, 1 ether, 0);
+        _ask(PAYER, 1 ether, 100_000);
+        _refund(_batchCall(0, new bytes[](3)));
+        vm.assertTrue(Auditor(CONSUMER).isAllReserved());
+    }
+
+    function test_aPayerWithoutReceiveWithdrawsItsChangeToAnother() public {
+        Router router = new Router();
+        router.forward{value: 1 ether}(address(avs), abi.encodeCall(PaidService.ask, (address(0), 0)));
+        uint256 change = 1 ether - _refund(_answerCall(0));
+        vm.expectPartialRevert(Fees.WithdrawalFailed.selector);
+        avs.withdraw(address(router));
+        vm.prank(SENDER);
+        avs.withdrawTo(PAYER);
+        vm.assertEq(avs.credits(address(router)), change);
+        address[3] memory refused = [address(0), address(avs), address(router)];
+        for (uint256 i = 0; i < refused.length; i++) {
+            vm.expectRevert(abi.encodeWithSelector(Fees.WithdrawalFailed.selector, refused[i]));
+            vm.prank(address(router));
+            avs.withdrawTo(refused[i]);
+        }
+        router.forward(address(avs), abi.encodeCall(Fees.withdrawTo, PAYER));
+        vm.assertEq(PAYER.balance, change);
+        vm.assertEq(avs.reserved(), 0);
+    }
+
+    function test_aRouterNamesThePayerOfOneQuestion() public {
+        Router router = new Router();
+        router.forward{value: 1 ether}(address(avs), abi.encodeCall(PaidService.askFor, PAYER));
+        _ask(OWNER, 1 ether, 0);
+        uint256 refund = _refund(_answerCall(0));
+        _refund(_answerCall(1));
+        vm.assertEq(PAYER.balance, 1 ether - refund);
+        vm.assertEq(address(avs).balance, 0);
+    }
+
+    function test_theSponsorshipCannotBeWithdrawnToAnother() public {
+        vm.prank(OWNER);
+        avs.sponsor{value: 1 ether}(1 ether);
+        vm.assertFalse(_send(address(avs), abi.encodeCall(Fees.withdrawTo, PAYER), 1e6));
     }
 
     function test_aSenderThatRefusesTheTransferIsCreditedAndPaidOnce() public {
@@ -269,6 +368,23 @@ contract RefundGasTest is FeesKit {
         vm.etch(CONSUMER, BURNS_GAS);
     }
 
+    /// @dev The figures of docs/teams/fees.md: what each way to deliver an answer adds to the event alone.
+    function test_aCallbackThatUpdatesASlotIsCheaperThanStoringTheAnswer() public {
+        this.transact(address(avs), _answerCall(_ask(PAYER, 1 ether, 0)));
+        uint256 eventGas = this.transact(address(avs), _answerCall(_ask(PAYER, 1 ether, 0)));
+        vm.etch(CONSUMER, address(new LatestConsumer()).code);
+        uint256 fillingGas = this.transact(address(avs), _answerCall(_ask(PAYER, 1 ether, 50_000))) - eventGas;
+        uint256 updatingGas = this.transact(address(avs), _answerCall(_ask(PAYER, 1 ether, 50_000))) - eventGas;
+        avs = new StoringService(checker, OWNER);
+        _list(SENDER);
+        _ask(PAYER, 1 ether, 0);
+        uint256 storingGas = this.transact(address(avs), _answerCall(_ask(PAYER, 1 ether, 0))) - eventGas;
+        emit log_named_uint("storing", storingGas);
+        emit log_named_uint("a callback that fills a slot", fillingGas);
+        emit log_named_uint("a callback that updates a slot", updatingGas);
+        vm.assertTrue(updatingGas < storingGas && storingGas < fillingGas);
+    }
+
     function test_aSingleAnswer() public {
         _assertCovers(_answerCall(_ask(PAYER, 1 ether, 0)), 1);
     }
@@ -296,6 +412,74 @@ contract RefundGasTest is FeesKit {
         _assertCovers(_batchCall(0, new bytes[](16)), 16);
     }
 
+    function test_aBatchOfOneWallet() public {
+        for (uint256 i = 0; i < 16; i++) {
+            _ask(PAYER, 1 ether, 0);
+        }
+        _assertCovers(_batchCall(0, new bytes[](16)), 16);
+    }
+
+    function test_aBatchOfAPayerWithoutCodeThatRefusesEther() public {
+        // The precompile for pairings needs more than a transfer's 2,300 gas.
+        avs.askFor{value: 1 ether}(address(8));
+        avs.askFor{value: 1 ether}(address(8));
+        uint256 used = this.transact(address(avs), _batchCall(0, new bytes[](2)));
+        vm.assertLe(used, (SENDER.balance - 1 ether) / 1 gwei);
+        vm.assertEq(avs.credits(address(8)) + SENDER.balance, 3 ether);
+    }
+
+    function test_multicallEarnsNothingWithAnswers() public {
+        _assertEarnsNothing(abi.encodeCall(Multicall.multicall, _answerCalls()));
+    }
+
+    function test_multicallEarnsNothingWithSharedPadding() public {
+        bytes[] memory calls = _answerCalls();
+        bytes memory offsets;
+        bytes memory bodies;
+        for (uint256 i = 0; i < calls.length; i++) {
+            // Each call reaches to the end of the calldata.
+            uint256 length = (calls.length - i) * (32 + calls[i].length) - 32 + 3000;
+            offsets = abi.encodePacked(offsets, 32 * calls.length + bodies.length);
+            bodies = abi.encodePacked(bodies, length, calls[i]);
+        }
+        bytes memory head = abi.encodeWithSelector(Multicall.multicall.selector, 32, calls.length);
+        _assertEarnsNothing(bytes.concat(head, offsets, bodies, new bytes(3000)));
+    }
+
+    function test_multicallEarnsNothingWithBatches() public {
+        bytes[] memory calls = new bytes[](8);
+        for (uint256 i = 0; i < calls.length; i++) {
+            calls[i] = _batchCall(_ask(PAYER, 1 ether, 0), new bytes[](1));
+        }
+        _assertEarnsNothing(abi.encodeCall(Multicall.multicall, calls));
+    }
+
+    function test_multicallEarnsNothingInsideABatch() public {
+        bytes[] memory calls = new bytes[](1);
+        calls[0] = abi.encodeCall(Multicall.multicall, _answerCalls());
+        _assertEarnsNothing(_batchOfCalls(calls));
+    }
+
+    function test_repeatedSponsoredQuestionsEarnNothing() public {
+        vm.deal(OWNER, 1 ether);
+        vm.prank(OWNER);
+        avs.sponsor{value: 1 ether}(1 ether);
+        bytes[] memory calls = new bytes[](8);
+        for (uint256 i = 0; i < calls.length; i++) {
+            calls[i] = abi.encodeCall(PaidService.askSponsored, ());
+        }
+        _assertEarnsNothing(abi.encodeCall(Multicall.multicall, calls));
+        _assertEarnsNothing(_batchOfCalls(calls));
+    }
+
+    function test_aDelegatedSenderEarnsNothing() public {
+        bytes memory data = abi.encodeCall(Wallet.forward, (address(avs), _answerCalls()));
+        vm.etch(SENDER, abi.encodePacked(hex"ef0100", new Wallet()));
+        uint256 used = this.transact(SENDER, data);
+        vm.assertTrue(avs.credits(SENDER) > 0);
+        vm.assertLe(avs.credits(SENDER) / 1 gwei, used);
+    }
+
     function test_paddingEarnsNothing() public {
         _assertCovers(bytes.concat(_answerCall(_ask(PAYER, 1 ether, 0)), new bytes(3000)), 1);
     }
@@ -307,10 +491,7 @@ contract RefundGasTest is FeesKit {
     function test_wrappingCallsEarnsNothing() public {
         Wallet wallet = new Wallet();
         _list(address(wallet));
-        bytes[] memory calls = new bytes[](8);
-        for (uint256 i = 0; i < calls.length; i++) {
-            calls[i] = _answerCall(_ask(PAYER, 1 ether, 0));
-        }
+        bytes[] memory calls = _answerCalls();
         uint256 used = this.transact(address(wallet), abi.encodeCall(Wallet.forward, (address(avs), calls)));
         vm.assertTrue(avs.credits(address(wallet)) > 0);
         vm.assertLe(avs.credits(address(wallet)) / 1 gwei, used);
@@ -328,6 +509,27 @@ contract RefundGasTest is FeesKit {
             used += data[i] == 0 ? 4 : 16;
         }
         used -= uint64(gas.refunded) < used / 5 ? uint64(gas.refunded) : used / 5;
+    }
+
+    function _answerCalls() private returns (bytes[] memory calls) {
+        calls = new bytes[](8);
+        for (uint256 i = 0; i < calls.length; i++) {
+            calls[i] = _answerCall(_ask(PAYER, 1 ether, 0));
+        }
+    }
+
+    /// @dev Any signed batch lets its sender choose the calls.
+    function _batchOfCalls(bytes[] memory calls) private returns (bytes memory) {
+        bytes32[] memory digests;
+        bytes memory proof = certify(avs.batchDigest(0, digests), 0, 100);
+        return abi.encodeCall(Fees.submitBatch, (0, hex"00", digests, proof, calls));
+    }
+
+    function _assertEarnsNothing(bytes memory data) private {
+        uint256 before = SENDER.balance;
+        uint256 used = this.transact(address(avs), data);
+        vm.assertTrue(SENDER.balance > before + used * 0.5 gwei);
+        vm.assertLe((SENDER.balance - before) / 1 gwei, used);
     }
 
     function _assertCovers(bytes memory data, uint256 answers) private {

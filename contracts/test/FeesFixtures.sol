@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
+import {Multicall} from "@openzeppelin/contracts/utils/Multicall.sol";
 import {Batches} from "../avs/Batches.sol";
 import {AvsBase, Fees, ICertificateChecker} from "../avs/Fees.sol";
 import {AvsTest} from "../testing/AvsTest.sol";
 import {vm} from "./Fixtures.sol";
 
-contract PaidService is Fees {
+contract PaidService is Fees, Multicall {
     error Refused();
 
     constructor(ICertificateChecker checker, address owner_) Fees(checker, owner_) {}
@@ -15,17 +16,21 @@ contract PaidService is Fees {
         return _ask("request", consumer, callbackGas);
     }
 
+    function askFor(address payer) external payable returns (uint32) {
+        return _askWithPayer(payer, "request", address(0), 0);
+    }
+
     /// @dev A team's mistake: both questions count the same `msg.value`.
     function askTwice() external payable {
         _ask("first");
         _ask("second");
     }
 
-    function askSponsored() external returns (uint32) {
+    function askSponsored() external refundsAsker returns (uint32) {
         return _askSponsored("request");
     }
 
-    function _onAnswer(Question calldata, bytes calldata response) internal pure override {
+    function _onAnswer(Question calldata, bytes calldata response) internal virtual override {
         if (keccak256(response) == keccak256("refuse")) revert Refused();
     }
 }
@@ -43,6 +48,14 @@ contract Wallet {
             (bool succeeded,) = target.call(calls[i]);
             require(succeeded);
         }
+    }
+}
+
+/// @dev Makes any call for anybody, and has no `receive`.
+contract Router {
+    function forward(address target, bytes calldata data) external payable {
+        (bool succeeded,) = target.call{value: msg.value}(data);
+        require(succeeded);
     }
 }
 
