@@ -19,22 +19,17 @@ contract Squares is Fees {
     /// @notice Zero until `isAnswered(index)`.
     mapping(uint32 index => uint256) public answers;
 
-    /// @dev Set only while `askFor` runs.
-    address private transient _changeRecipient;
-
     constructor(ICertificateChecker checker, address owner_) Fees(checker, owner_) {}
 
     /// @notice Send at least `fee(0)`. The caller gets back what the answer does not use.
-    function ask(uint256 number) public payable returns (uint32 index) {
+    function ask(uint256 number) external payable returns (uint32 index) {
         return _ask(abi.encode(Request(number)));
     }
 
     /// @notice Like `ask`, for a contract that asks on a user's behalf.
     /// @param recipient gets the change, or the fee of an expired question. Zero stands for the caller.
     function askFor(uint256 number, address recipient) external payable returns (uint32 index) {
-        _changeRecipient = recipient;
-        index = ask(number);
-        _changeRecipient = address(0);
+        return _askWithPayer(recipient, abi.encode(Request(number)), address(0), 0);
     }
 
     /// @dev Only a plugin that was built for these types and field names can answer.
@@ -49,9 +44,5 @@ contract Squares is Fees {
 
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         answers[question.index] = abi.decode(response, (Response)).square;
-    }
-
-    function _payment(Question memory) internal view override returns (address payer, uint256 amount) {
-        return (_changeRecipient == address(0) ? msg.sender : _changeRecipient, msg.value);
     }
 }
