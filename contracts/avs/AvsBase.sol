@@ -100,20 +100,6 @@ abstract contract AvsBase is Batches, NotesTables {
         }
     }
 
-    /// @inheritdoc Batches
-    /// @dev If all its questions are answered, it reverts with `AllCallsFailed` before the signature check. A sender
-    /// whose batch was copied then pays for little more than calldata.
-    function submitBatch(
-        uint32 referenceBlock,
-        bytes calldata quorumNumbers,
-        bytes32[] calldata digests,
-        bytes calldata proof,
-        bytes[] calldata calls
-    ) public virtual override {
-        _requireOpenBatchCall(calls);
-        super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
-    }
-
     /// @notice Returns what operators sign. It covers the chain, this contract, the question, the schema and the
     /// response.
     function digest(Question calldata question, bytes calldata response) public view returns (bytes32) {
@@ -266,8 +252,9 @@ abstract contract AvsBase is Batches, NotesTables {
         return false;
     }
 
-    /// @dev An ordinary batch ends the search at its first call, whose answer reads the same slot anyway.
-    function _requireOpenBatchCall(bytes[] calldata calls) private view {
+    /// @dev Refuses a batch whose questions are all answered, so that a sender whose batch was copied pays for little more
+    /// than calldata. An ordinary batch ends the search at its first call, whose answer reads the same slot anyway.
+    function _requireOpenBatchCall(bytes[] calldata calls) internal view virtual override {
         for (uint256 i = 0; i < calls.length; i++) {
             bytes calldata data = calls[i];
             bytes4 selector;

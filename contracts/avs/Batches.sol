@@ -58,6 +58,7 @@ abstract contract Batches {
         bytes[] calldata calls
     ) public virtual {
         if (_batch != 0) revert NestedBatch();
+        _requireOpenBatchCall(calls);
         _open(referenceBlock, quorumNumbers, digests, proof);
         bool anySucceeded;
         for (uint256 i = 0; i < calls.length; i++) {
@@ -69,6 +70,9 @@ abstract contract Batches {
 
     /// @dev Returns the registry that checks signatures.
     function _certificateChecker() internal view virtual returns (ICertificateChecker);
+
+    /// @dev Runs before the signature check. An override reverts with `AllCallsFailed` if no call can succeed.
+    function _requireOpenBatchCall(bytes[] calldata calls) internal view virtual {}
 
     /// @dev See `ICertificateChecker.checkCertificate`.
     function _checkCertificate(bytes32 digest, bytes memory quorumNumbers, uint32 referenceBlock, bytes calldata proof)

@@ -95,10 +95,12 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     error ResponseWindowOpen(uint32 index, uint256 deadline);
     /// @notice The fee has been reclaimed already.
     error NothingToReclaim(uint32 index);
-    /// @notice This recipient cannot take the ether, and the credit stays. Its holder can call `withdrawTo`.
+    /// @notice This recipient cannot take the ether, and the credit stays. Its holder can call `withdrawFeeCreditTo`.
     error WithdrawalFailed(address account);
     /// @notice `answerGas` must be at least 21,000, and `minGasPrice` at least 1.
     error InvalidTerms();
+    /// @notice This contract cannot be a question's payer: the change would become sponsorship.
+    error InvalidPayer();
     /// @notice Only the owner may call this function.
     error NotOwner(address caller);
     /// @notice The zero address cannot own a contract.
@@ -170,7 +172,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     }
 
     /// @notice Sends the caller's credit to another account. A contract without `receive` gets its change this way.
-    function withdrawTo(address recipient) external {
+    function withdrawFeeCreditTo(address recipient) external {
         if (recipient == address(0) || recipient == address(this)) revert WithdrawalFailed(recipient);
         _withdrawFeeCredit(msg.sender, recipient);
     }
@@ -300,15 +302,20 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         internal
         returns (uint32 index)
     {
+        if (payer == address(this)) revert InvalidPayer();
+        address outer = _namedPayer;
         _namedPayer = payer;
         index = _ask(request, consumer, callbackGas);
-        _namedPayer = address(0);
+        _namedPayer = outer;
     }
 
     /// @dev Returns who gets the change, and how much of `msg.value` pays for this question.
     function _payment(Question memory) internal virtual returns (address payer, uint256 amount) {
         payer = _namedPayer;
-        return (payer == address(0) ? msg.sender : payer, msg.value);
+        if (payer == address(0)) return (msg.sender, msg.value);
+        // A question that is asked from within this one has another payer.
+        _namedPayer = address(0);
+        return (payer, msg.value);
     }
 
     /// @dev The terms until the owner sets others. They must be valid for `setTerms`.
@@ -407,7 +414,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
             if (payer.codehash == 0 && _transfer(payer, 1, 0)) settlement.change--;
             uint256 change = settlement.change;
             if (_isFeeWallet(payer)) {
-                // Only an account without code that takes this transfer is sure to take another at the batch's end.
+                // An account without code takes another transfer at the batch's end, or a credit if it has code by then.
                 if (payer.code.length != 0) transferGas += DELEGATE_GAS;
                 else if (held & HELD_WEI == 0 && _heldRefunds != 0) _heldChange = uint256(uint160(payer)) << 96;
                 refund = _refundDue(settlement, senderGas + transferGas);

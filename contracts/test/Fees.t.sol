@@ -154,15 +154,15 @@ contract FeesTest is FeesKit {
         vm.expectPartialRevert(Fees.WithdrawalFailed.selector);
         avs.withdraw(address(router));
         vm.prank(SENDER);
-        avs.withdrawTo(PAYER);
+        avs.withdrawFeeCreditTo(PAYER);
         vm.assertEq(avs.credits(address(router)), change);
         address[3] memory refused = [address(0), address(avs), address(router)];
         for (uint256 i = 0; i < refused.length; i++) {
             vm.expectRevert(abi.encodeWithSelector(Fees.WithdrawalFailed.selector, refused[i]));
             vm.prank(address(router));
-            avs.withdrawTo(refused[i]);
+            avs.withdrawFeeCreditTo(refused[i]);
         }
-        router.forward(address(avs), abi.encodeCall(Fees.withdrawTo, PAYER));
+        router.forward(address(avs), abi.encodeCall(Fees.withdrawFeeCreditTo, PAYER));
         vm.assertEq(PAYER.balance, change);
         vm.assertEq(avs.reserved(), 0);
     }
@@ -177,10 +177,15 @@ contract FeesTest is FeesKit {
         vm.assertEq(address(avs).balance, 0);
     }
 
+    function test_theContractIsNoPayer() public {
+        vm.expectRevert(Fees.InvalidPayer.selector);
+        PaidService(address(avs)).askFor{value: 1 ether}(address(avs));
+    }
+
     function test_theSponsorshipCannotBeWithdrawnToAnother() public {
         vm.prank(OWNER);
         avs.sponsor{value: 1 ether}(1 ether);
-        vm.assertFalse(_send(address(avs), abi.encodeCall(Fees.withdrawTo, PAYER), 1e6));
+        vm.assertFalse(_send(address(avs), abi.encodeCall(Fees.withdrawFeeCreditTo, PAYER), 1e6));
     }
 
     function test_aSenderThatRefusesTheTransferIsCreditedAndPaidOnce() public {

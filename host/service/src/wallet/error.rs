@@ -39,7 +39,7 @@ pub enum WalletError {
     #[error(
         "{account} has {have} on chain {chain_id}, and needs {need} to {what}: send it ether or lower --fund, and run the command again"
     )]
-    NoFunds { account: Address, chain_id: u64, have: Amount, need: Amount, what: &'static str },
+    NoFunds { account: Address, chain_id: u64, have: Box<Amount>, need: Box<Amount>, what: &'static str },
     /// The state of the registry rules out the next step.
     #[error("{0}")]
     Step(Box<OperatorError>),

@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
 use eigenshift_ledger::Command;
