@@ -87,7 +87,7 @@ pub enum Gap {
     #[error("the contract does not use Fees, so it refunds nothing unless it has a way of its own")]
     NoFees,
     #[error(
-        "the contract does not refund the sender {0}: the team must run `eigenshift team allow` with this --sender"
+        "the contract does not refund the sender {0}: the team must run `eigenshift team sync`, or `eigenshift team allow` with this --sender"
     )]
     Unlisted(Address),
     #[error("the sender {0} has code, so its intrinsic gas and calldata are not refunded: use a plain account")]

@@ -36,7 +36,7 @@ eigenshift() {
             in_terminal "$node" "operator sign" "$@" --accept "$digest" ;;
         "operator sign "*)
             command eigenshift "$@" --yes
-            until_shown "$node" "^ok " ;;
+            until_shown "$node" "check.* failed" ;;
         "team launch "* | "team sync "* | "ask "*) command eigenshift "$@" --yes ;;
         *) command eigenshift "$@" ;;
     esac

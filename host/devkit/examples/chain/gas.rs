@@ -3,6 +3,9 @@
 //! A figure is named `answer_gas_REGISTRY_SIGNERS_of_OPERATORS`. `gas_per_answer_batch_16_…` is the same for one of 16 answers
 //! in a batch. Without a suffix, it is the figure of an operator set with BLS keys whose 4 operators all sign: an aggregator
 //! waits briefly for every BLS signature of a batch. Keys are random, so the calldata's cost varies slightly between runs.
+//! Figures with the prefix `paid_` are those of the template `paid`, on that operator set.
+
+mod paid;
 
 use alloy_primitives::I256;
 use alloy_primitives::aliases::U80;
@@ -18,6 +21,7 @@ use eigenshift_testing::chain::anvil::anvil;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, U256};
 use serde_json::json;
 
+use self::paid::Paid;
 use crate::committee::Committee;
 use crate::eigenlayer::Kind;
 use crate::submission::{deploy_oracle, gas};
@@ -27,6 +31,7 @@ use crate::{connect_with_fast_polling, new_operators};
 const SIZES: [usize; 3] = [4, 16, 30];
 
 const BATCH_SIZE: usize = 16;
+const QUORUMS: [u8; 1] = [0];
 
 /// The registry and the number of operators of the figure `gas_per_answer_batch_16`.
 const HEADLINE: (Kind, usize) = (Kind::Table, 4);
@@ -61,8 +66,9 @@ async fn measure(env: &Env, kind: Kind, size: usize) {
     let owner = setup(&chain, env, &funded[0].wallet);
     let committee = Committee::deploy(&chain, &owner, kind, size).await;
     let oracle = deploy_oracle(&owner, &committee.avs).await;
+    let ask = async || ask(&chain, &owner, oracle).await;
     let print = async |signers: usize, suffix: &str| {
-        let gas = answer(&chain, &owner, oracle, &committee, signers).await;
+        let gas = answer(&chain, &owner, &committee, signers, ask().await).await;
         println!("answer_gas_{}_{signers}_of_{size}{suffix} {gas} gas", kind.name());
     };
     if kind == Kind::Table {
@@ -72,7 +78,7 @@ async fn measure(env: &Env, kind: Kind, size: usize) {
     print(committee.min_signers(), "").await;
     print(size, "").await;
     let print_batch = async |signers: usize| {
-        let gas = answer_batch(&chain, &owner, oracle, &committee, signers).await / U256::from(BATCH_SIZE);
+        let gas = answer_batch(&chain, &owner, &committee, signers, &ask).await;
         println!("gas_per_answer_batch_{BATCH_SIZE}_{}_{signers}_of_{size} {gas} gas", kind.name());
         gas
     };
@@ -82,70 +88,87 @@ async fn measure(env: &Env, kind: Kind, size: usize) {
         let gas = print_batch(size).await;
         if (kind, size) == HEADLINE {
             println!("gas_per_answer_batch_{BATCH_SIZE} {gas} gas");
+            measure_paid(&chain, &owner, &committee, size).await;
         }
     }
 }
 
-/// A new task, with its response.
-struct Question {
-    task: abi::Task,
-    response: abi::Response,
-    digest: B256,
-    created: BlockRef,
-}
-
-impl Question {
-    fn calldata(&self, proof: Bytes) -> Vec<u8> {
-        let submitted = vec![abi::Answer { response: self.response.clone(), proof }];
-        abi::respondToTaskCall { task: self.task.clone(), submitted }.abi_encode()
+async fn measure_paid(chain: &EthereumChain, owner: &Setup<'_>, committee: &Committee, size: usize) {
+    let paid = Paid::deploy(owner, committee).await;
+    let users = new_operators(chain, owner.env, Scheme::Ecdsa, BATCH_SIZE).await;
+    let ask = async |user: usize| paid.ask(chain, &setup(chain, owner.env, &users[user].wallet)).await;
+    // The first question also fills the contract's counters.
+    answer(chain, owner, committee, size, ask(0).await.0).await;
+    println!("paid_question_gas {} gas", ask(0).await.1);
+    for signers in [size, committee.min_signers()] {
+        let gas = answer(chain, owner, committee, signers, ask(0).await.0).await;
+        println!("paid_answer_gas_{signers}_of_{size} {gas} gas");
+        for payers in [1, BATCH_SIZE] {
+            let mut turns = (0..payers).cycle();
+            let next = async || ask(turns.next().unwrap()).await.0;
+            let gas = answer_batch(chain, owner, committee, signers, next).await;
+            println!("paid_gas_per_answer_batch_{BATCH_SIZE}_{signers}_of_{size}_payers_{payers} {gas} gas");
+        }
     }
 }
 
-/// Creates a task, answers it with this many signers, and returns the gas of the answer.
+/// An open question, with its response.
+struct Question {
+    contract: Address,
+    index: u32,
+    digest: B256,
+    created: BlockRef,
+    /// Returns the calldata of the answer with this proof.
+    calldata: Box<dyn Fn(Bytes) -> Vec<u8>>,
+}
+
+/// Answers a question with this many signers, and returns the gas of the answer.
 async fn answer(
     chain: &EthereumChain,
     owner: &Setup<'_>,
-    oracle: Address,
     committee: &Committee,
     signers: usize,
+    question: Question,
 ) -> U256 {
-    let question = ask(chain, owner, oracle).await;
     let proof = committee.proof(chain, question.digest, signers, question.created).await;
-    send(chain, owner, oracle, question.calldata(proof)).await
+    send(chain, owner, question.contract, (question.calldata)(proof)).await
 }
 
-/// Creates [`BATCH_SIZE`] tasks, answers them in one transaction, and returns its gas.
+/// Asks [`BATCH_SIZE`] questions, answers them in one transaction, and returns the gas for each.
 async fn answer_batch(
     chain: &EthereumChain,
     owner: &Setup<'_>,
-    oracle: Address,
     committee: &Committee,
     signers: usize,
+    mut ask: impl AsyncFnMut() -> Question,
 ) -> U256 {
     let mut questions = Vec::new();
     for _ in 0..BATCH_SIZE {
-        questions.push(ask(chain, owner, oracle).await);
+        questions.push(ask().await);
     }
     let newest = questions.last().unwrap();
     let statement = Statement {
         chain_id: owner.chain.chain_id(),
-        service_manager: oracle,
-        reference_block: newest.task.createdBlock,
+        service_manager: newest.contract,
+        reference_block: newest.created.number.try_into().unwrap(),
         digests: questions.iter().map(|question| question.digest).collect(),
     };
     let proof = committee.proof(chain, statement.digest(), signers, newest.created).await;
-    let calls = questions.iter().map(|question| question.calldata(Bytes::new()).into()).collect();
-    let calldata = statement.calldata(&newest.task.quorumNumbers, proof, calls);
-    let gas = send(chain, owner, oracle, calldata.to_vec()).await;
+    let calls = questions.iter().map(|question| (question.calldata)(Bytes::new()).into()).collect();
+    let calldata = statement.calldata(&QUORUMS, proof, calls);
+    let gas = send(chain, owner, newest.contract, calldata.to_vec()).await;
     for question in &questions {
-        assert!(read(chain, oracle, &abi::isAnsweredCall { index: question.task.index }).await);
+        assert!(read(chain, question.contract, &abi::isAnsweredCall { index: question.index }).await);
     }
-    gas
+    gas / U256::from(BATCH_SIZE)
 }
 
 /// Sends a transaction, and returns its gas.
-async fn send(chain: &EthereumChain, owner: &Setup<'_>, oracle: Address, calldata: Vec<u8>) -> U256 {
-    let tx = owner.send(oracle, calldata).await.unwrap().tx;
+async fn send(chain: &EthereumChain, owner: &Setup<'_>, contract: Address, calldata: Vec<u8>) -> U256 {
+    gas_of(chain, owner.send(contract, calldata).await.unwrap().tx).await
+}
+
+async fn gas_of(chain: &EthereumChain, tx: B256) -> U256 {
     gas(&chain.raw_request("eth_getTransactionReceipt", json!([tx])).await.unwrap())
 }
 
@@ -159,7 +182,7 @@ async fn ask(chain: &EthereumChain, owner: &Setup<'_>, oracle: Address) -> Quest
         index,
         feed,
         createdBlock: created.number.try_into().unwrap(),
-        quorumNumbers: Bytes::from_static(&[0]),
+        quorumNumbers: QUORUMS.into(),
         thresholdPercentage: THRESHOLD,
     };
     let response = abi::Response {
@@ -170,7 +193,11 @@ async fn ask(chain: &EthereumChain, owner: &Setup<'_>, oracle: Address) -> Quest
         updatedAt: 1_767_225_600,
     };
     let digest = read(chain, oracle, &abi::responseDigestCall { response: response.clone() }).await;
-    Question { task, response, digest, created }
+    let calldata = move |proof| {
+        let submitted = vec![abi::Answer { response: response.clone(), proof }];
+        abi::respondToTaskCall { task: task.clone(), submitted }.abi_encode()
+    };
+    Question { contract: oracle, index, digest, created, calldata: Box::new(calldata) }
 }
 
 /// Calls a contract in the newest block.

@@ -186,8 +186,14 @@ impl Plan {
 
     fn no_funds(&self, chain: &EthereumChain, what: &'static str, have: U256, need: U256) -> ServiceError {
         let account = self.file.join.operator;
-        WalletError::NoFunds { account, chain_id: chain.chain_id(), have: Amount(have).into(), need: Amount(need).into(), what }
-            .into()
+        WalletError::NoFunds {
+            account,
+            chain_id: chain.chain_id(),
+            have: Amount(have).into(),
+            need: Amount(need).into(),
+            what,
+        }
+        .into()
     }
 
     /// Whether nothing is left to sign or send.
