@@ -42,5 +42,6 @@ mod team;
 pub use delivery::{Delivered, Delivery, Step};
 pub use error::TeamError;
 pub use file::LaunchFile;
+pub use file::presets::known_registry;
 pub use lock::Lock;
 pub use team::Team;

@@ -10,7 +10,7 @@ pub(crate) enum AskingError {
     /// The endpoint has failed before anything was sent.
     #[error("{0}. Nothing was paid: check --rpc, and run the command again")]
     Chain(#[from] Error),
-    /// The endpoint did not serve the events in which the command looks for the account's open questions.
+    /// The endpoint cannot find or rebroadcast the transaction that an interrupted run has recorded.
     #[error(
         "cannot check whether this question is open already: {0}. Use another --rpc, or skip the check with --again"
     )]

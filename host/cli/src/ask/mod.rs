@@ -1,10 +1,10 @@
 //! `eigenshift ask`: ask a contract on `AvsBase` a question, pay its fee, and print the answer.
 //!
-//! - `pay` quotes and sends the question, unless `earlier` finds it open already. `wait` follows it to its end.
+//! - `pay` quotes and sends the question, unless `earlier` has a record of it. `wait` follows it to its end.
 //! - `call` encodes the call and decodes the answer. `cluster` judges what the members report.
 //! - `avs` reads the contract, and formats the commands that the others suggest.
 //!
-//! The command keeps no file: whatever it resumes, it finds on chain. Members supply types and causes, but never the answer.
+//! Members supply types and causes, but never the answer.
 
 mod avs;
 mod call;
@@ -26,6 +26,7 @@ use tokio::task::block_in_place;
 
 use self::avs::Avs;
 use self::call::Call;
+use self::earlier::Record;
 pub(crate) use self::error::AskingError;
 use crate::keys::PasswordArgs;
 use crate::plugin::Members;
@@ -88,8 +89,15 @@ pub async fn run(args: AskArgs) -> Result<(), CliError> {
             tx
         }
     };
-    let response = wait::for_answer(&avs, tx, Duration::from_secs(args.timeout)).await?;
-    println!("{}", call::format_answer(schema.as_ref(), &response));
+    let outcome = wait::for_answer(&avs, tx, Duration::from_secs(args.timeout)).await;
+    if let Ok(response) = &outcome {
+        println!("{}", call::format_answer(schema.as_ref(), response));
+    }
+    // Only the chain ends a question: one that the members have closed can still be answered.
+    if matches!(outcome, Ok(_) | Err(AskingError::NotAsked(_) | AskingError::Expired { .. })) {
+        earlier::forget(tx);
+    }
+    outcome?;
     Ok(())
 }
 
@@ -109,16 +117,22 @@ async fn ask(args: &AskArgs, avs: &Avs, call: &Call) -> Result<Option<B256>, Cli
     let account = wallet.address();
     let progress = |text: &str| eprintln!("{text}");
     transactions::wait_for_pending(&avs.env, &avs.chain, account, progress).await.map_err(AskingError::Pending)?;
-    // Read before the search: if another run asks in the meantime, both use this nonce, and only one pays.
+    // Read before the record: if another run asks in the meantime, both use this nonce, and only one pays.
     let nonce = avs.chain.transaction_count(account).await.map_err(AskingError::Chain)?;
+    let record = Record::of(avs, account, &call.data);
     if !args.again
-        && let Some(tx) = earlier::find(avs, account, &call.data).await.map_err(AskingError::Search)?
+        && let Some(tx) = record.resume(avs).await.map_err(AskingError::Search)?
     {
-        eprintln!("This account's same question is still open, in transaction {tx}. To pay for another, add --again.");
         return Ok(Some(tx));
     }
     request.value = pay::quote(avs, account, call, args.value).await?;
     let offer = pay::offer(avs, account, call, request).await?;
     confirm::ask("Send this question?", args.yes)?;
-    Ok(Some(pay::send(avs, &wallet, call, &offer, nonce).await?))
+    // Keep the record of a run that has asked during the prompt.
+    if !args.again
+        && let Some(tx) = record.resume(avs).await.map_err(AskingError::Search)?
+    {
+        return Ok(Some(tx));
+    }
+    Ok(Some(pay::send(avs, &wallet, call, &offer, nonce, &record).await?))
 }

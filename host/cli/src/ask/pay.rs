@@ -6,6 +6,7 @@ use eigenshift_types::{Address, Amount, B256, U256};
 
 use super::avs::Avs;
 use super::call::Call;
+use super::earlier::{self, Record};
 use super::error::AskingError;
 
 /// Stands for the user in a simulation without a key.
@@ -78,23 +79,28 @@ pub(super) async fn offer(
     Ok(Offer { request: TransactionRequest { gas: Some(gas), ..request }, max_fee_per_gas: fees.max })
 }
 
-/// Signs and broadcasts the question. Returns its transaction's hash.
+/// Signs, records and broadcasts the question. Returns its transaction's hash.
 pub(super) async fn send(
     avs: &Avs,
     wallet: &Wallet,
     call: &Call,
     offer: &Offer,
     nonce: u64,
+    record: &Record,
 ) -> Result<B256, AskingError> {
     let mut bid = Bid::default();
     bid.max_fee_per_gas = Some(offer.max_fee_per_gas);
     let signed =
         avs.chain.prepare_bid(wallet, &offer.request, nonce, bid).await.map_err(|error| failure(call, error))?;
+    record.save(&signed);
     let command = avs.resume_command(signed.hash);
     eprintln!("transaction {}\nAfter an interruption, continue with: {command}", signed.hash);
     match avs.chain.send(&signed).await {
         Ok(()) => Ok(signed.hash),
-        Err(error @ (Error::Refused { .. } | Error::NonceUsed { .. })) => Err(AskingError::Chain(error)),
+        Err(error @ (Error::Refused { .. } | Error::NonceUsed { .. })) => {
+            earlier::forget(signed.hash);
+            Err(AskingError::Chain(error))
+        }
         Err(error) => Err(AskingError::Interrupted { why: error.to_string(), command }),
     }
 }

@@ -39,6 +39,13 @@ async fn read_plugin(file: &Path) -> Result<(Bundle, Manifest), CliError> {
     artifact::read_bundle(&Source::File(component), None, &RegistryArgs::default()).await
 }
 
+/// Whether signatures of both releases cover the same terms, apart from the bundle.
+fn has_same_terms(stored: &Release, shown: &Release) -> bool {
+    stored.service == shown.service
+        && stored.publication.sequence == shown.publication.sequence
+        && stored.publication.shadow == shown.publication.shadow
+}
+
 impl FirstRelease {
     /// Reads the plugin beside the launch file, and prints what a signature would cover. Writes nothing.
     pub(crate) async fn show(launch_file: &Path, service: Service, publishers: Publishers) -> Result<Self, CliError> {
@@ -74,7 +81,7 @@ impl FirstRelease {
             let stored = RegistryArgs::default().pull(&Source::File(self.path.clone())).await?.release;
             let is_usable = stored.publication.is_typed() || self.has_enough(&stored);
             // Any other release, such as that of a rehearsal, is replaced.
-            if stored.service == self.service && stored.publication.sequence == SEQUENCE && is_usable {
+            if has_same_terms(&stored, &release) && is_usable {
                 release = stored;
             }
         }
@@ -127,5 +134,24 @@ impl FirstRelease {
         let release = self.load().await?;
         print_next_steps(&release, &self.path, Some(&self.publishers))?;
         Ok(self.has_enough(&release))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_release::Shadow;
+    use eigenshift_types::Address;
+
+    use super::*;
+
+    #[test]
+    fn a_stored_release_with_other_terms_than_those_shown_is_not_continued() {
+        let service = Service { avs: "squares".parse().unwrap(), chain_id: 1, service_manager: Address::ZERO };
+        let bundle = Bundle::new(Vec::<u8>::new(), String::new());
+        let release = |sequence, shadow| Release::unsigned(bundle.clone(), service.clone(), sequence, shadow);
+        let shown = release(SEQUENCE, None);
+        assert!(has_same_terms(&release(SEQUENCE, None), &shown));
+        assert!(!has_same_terms(&release(1, None), &shown));
+        assert!(!has_same_terms(&release(SEQUENCE, Some(Shadow { tasks: 5, differences: 0 })), &shown));
     }
 }

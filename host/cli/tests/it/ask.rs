@@ -91,7 +91,7 @@ impl World {
         if !words.contains("--for") {
             command.args(["--for", "squares.toml"]);
         }
-        command.args(words.split(' '));
+        command.args(words.split(' ')).env("XDG_CACHE_HOME", self.testbed.folder.path().join("cache"));
         command
     }
 
@@ -160,18 +160,28 @@ async fn an_interrupted_question_is_paid_once_and_gets_its_answer_from_the_chain
     let said = reach(&mut start("first.log"), "waiting for the answer");
     let tx: B256 = after(&said, "--tx ").unwrap().parse().unwrap();
 
-    let mut second = start("second.log");
-    reach(&mut second, "waiting for an earlier transaction");
-    chain_node.mine();
+    chain_node.rpc("anvil_dropTransaction", json!([tx])).unwrap();
     chain_node.set_mining(Mining::PerTransaction);
-    reach(&mut second, "same question is still open");
+    // The second run rebroadcasts the question, and is interrupted too.
+    reach(&mut start("second.log"), "continuing the same question");
+    chain_node.mine();
     let log = chain.receipt(tx).await.unwrap().unwrap().logs.remove(0);
     let question = Asked::decode_raw_log(log.topics.iter().copied(), &log.data).unwrap().question;
     let response = U256::from(144).abi_encode().into();
     world.send(answerCall { question, response, proof: vec![1_u8].into() }.abi_encode().into()).await;
-    assert!(reach(&mut second, "square 144").contains(" gas for 1 answer, "));
+    let third = world.ask("12 --key user.key --yes");
+    assert!(third.err.contains(" gas for 1 answer, "), "{third:?}");
+    assert_eq!(third.success(), "square 144\n");
     assert_eq!(world.ask(&format!("--tx {tx}")).success(), "square 144\n");
     assert_eq!(world.sent().await, 1);
+
+    // The answer was printed, so the same command would ask anew.
+    world.refuses("12 --key user.key", "not-confirmed");
+    let cache = folder.path().join("cache");
+    std::fs::remove_dir_all(&cache).unwrap();
+    std::fs::write(&cache, "not a folder").unwrap();
+    let said = world.refuses("12 --key user.key --yes --timeout 1", "ask-timeout");
+    assert!(said.contains("cannot record the question"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -308,6 +308,20 @@ async fn the_wallet_step_refuses_bad_input_resumes_and_pays_nothing_twice() {
     by_owner.send(team.registry, registry::allow_calldata(&[account])).await.unwrap();
     refuses("wallet.json --key own.key", "--yes");
     refuses("wallet.json --yes -- --ledger", "wallet-cast");
+    let mut proxied = eigenshift(&desk, ["operator", "sign", "wallet.json", "--key", "own.key", "--yes", "--rpc"]);
+    proxied.arg(team.testbed.chain_node.url()).env("https_proxy", "ftp://127.0.0.1:1");
+    assert!(
+        finish(proxied.env("HTTPS_PROXY", "ftp://127.0.0.1:1"), STEP_TIMEOUT).refused().contains("wallet-endpoint")
+    );
+    let burner = Address::repeat_byte(0xb0);
+    let mut hostile: serde_json::Value = serde_json::from_str(&file).unwrap();
+    hostile["contracts"] = serde_json::json!([burner]);
+    write(&desk, "burner.json", &hostile.to_string());
+    hostile["source_chain_id"] = 1.into();
+    let set = eigenshift_types::TableRegistry { registry: burner, verifier: burner, avs: burner, id: 0 };
+    hostile["registry"] = serde_json::json!(eigenshift_types::Registry::OperatorSet(set));
+    write(&desk, "decoy.json", &hostile.to_string());
+    refuses("decoy.json --key own.key --yes", "but EigenLayer's is");
     assert_eq!(chain.transaction_count(account).await.unwrap(), 0);
 
     let said = sign("wallet.json --key own.key --yes").success();
@@ -320,6 +334,11 @@ async fn the_wallet_step_refuses_bad_input_resumes_and_pays_nothing_twice() {
     assert_eq!(shown(&again, "signature"), shown(&said, "signature"));
     assert_eq!(chain.transaction_count(account).await.unwrap(), sent);
     assert_eq!(chain.balance(sender).await.unwrap(), U256::from(5 * 10_u64.pow(16)));
+
+    // Every call expands the memory to 512 KiB, for more than 500,000 gas, and returns zero.
+    team.testbed.chain_node.rpc("anvil_setCode", serde_json::json!([burner, "0x62080000515060205ff3"])).unwrap();
+    refuses("burner.json --key own.key --yes", "needs a gas limit of");
+    assert_eq!(chain.transaction_count(account).await.unwrap(), sent);
 
     // The operator has no stake, which is a finding and no failure.
     fs::copy(desk.join("wallet.json"), machine.folder.join("squares.avs/wallet.json")).unwrap();

@@ -33,7 +33,7 @@ pub(crate) use self::register::TakenSteps;
 pub(crate) use self::risks::forecast;
 pub use self::risks::{Risks, risks};
 use self::steps::Step;
-pub(crate) use self::steps::{NAME_SENDER, REGISTER};
+pub(crate) use self::steps::{ALLOCATE, NAME_SENDER, REGISTER};
 pub use self::steps::{PUBLISH, is_foreign_socket};
 use crate::config::{AvsConfig, NodeConfig};
 use crate::keys::{self, SigningKey};

@@ -21,7 +21,7 @@ const SET_DELAY_STEP: &str = "set the allocation delay, which EigenLayer needs b
 pub const PUBLISH: &str = "publish the node's URL";
 pub(super) const BECOME_OPERATOR: &str = "become an operator of EigenLayer";
 pub(crate) const NAME_SENDER: &str = "name the sender";
-const ALLOCATE: &str = "allocate stake to the AVS";
+pub(crate) const ALLOCATE: &str = "allocate stake to the AVS";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
 

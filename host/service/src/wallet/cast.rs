@@ -36,6 +36,9 @@ impl Cast {
         command.args(["send", "--async"]).arg(request.to.unwrap_or_default().to_string()).arg(request.data.to_string());
         command.arg("--value").arg(request.value.to_string()).arg("--from").arg(slot.from.to_string());
         command.arg("--nonce").arg(slot.nonce.to_string()).arg("--chain").arg(slot.chain_id.to_string());
+        if let Some(gas) = request.gas {
+            command.arg("--gas-limit").arg(gas.to_string());
+        }
         // Other users can read a process's arguments, and the URL may hold an access key.
         command.env("ETH_RPC_URL", slot.rpc);
         self.run(what, command)

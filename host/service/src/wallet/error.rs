@@ -43,6 +43,11 @@ pub enum WalletError {
     /// The state of the registry rules out the next step.
     #[error("{0}")]
     Step(Box<OperatorError>),
+    /// The file names a false registry, the registry no longer states what was shown, or a transaction needs too much gas.
+    #[error(
+        "stopped, because {0}: compare the wallet file with the descriptor, and ask the AVS's team before you try again"
+    )]
+    Suspicious(String),
     /// Foundry's `cast` is not installed, or the wallet has rejected a request.
     #[error(
         "cast did not {what} ({why}): check that Foundry is installed and the wallet is unlocked, and run the command again; it skips \
@@ -63,6 +68,7 @@ impl WalletError {
             Self::Delayed { .. } => "wallet-delayed",
             Self::NoFunds { .. } => "wallet-no-funds",
             Self::Step(_) => "wallet-step",
+            Self::Suspicious(_) => "wallet-suspicious",
             Self::Cast { .. } => "wallet-cast",
         }
     }

@@ -7,6 +7,7 @@
 mod cast;
 mod error;
 mod file;
+mod terms;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use eigenshift_chain::networks::Network;
 use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, EthereumOptions, RpcUrl, Signer, TransactionRequest};
 use eigenshift_env::Env;
+use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_types::{Address, Amount, Bytes, Registry, SignedJoin, U256};
 use tokio::task::block_in_place;
 
@@ -22,6 +24,7 @@ pub use self::cast::Cast;
 use self::cast::Slot;
 pub use self::error::WalletError;
 pub use self::file::WalletFile;
+use self::terms::Terms;
 use crate::join::one_line;
 use crate::operator::{NAME_SENDER, NotYet, Operator, OperatorError, REGISTER, TakenSteps};
 use crate::transactions::{SendingError, send, wait_for_pending, wait_for_transaction};
@@ -30,6 +33,11 @@ use crate::{Progress, ServiceError, authorize, logs};
 /// 0.05 ether: about 25 answers at 5 gwei, without any refund.
 const DEFAULT_BALANCE_WEI: u64 = 50_000_000_000_000_000;
 const TRANSFER_GAS: u64 = 21_000;
+/// The gas limit for naming or funding the sender. It admits an estimate of 266,000: under Amsterdam, a new storage slot costs
+/// 110,020 gas, and a new account 183,600.
+const MAX_SENDER_GAS: u64 = 500_000;
+/// The gas limit for a step of the registration. It admits an estimate of 6.6 million, or about 50 new slots under Amsterdam.
+const MAX_REGISTRATION_GAS: u64 = 10_000_000;
 
 const FUND: &str = "fund the sender";
 const AUTHORIZE: &str = "sign the join authorization";
@@ -47,6 +55,8 @@ pub struct Options {
     pub account: Account,
     /// The balance that the sender should have.
     pub fund: Option<Amount>,
+    /// Returns EigenLayer's registry of operator sets on a chain, if its address is built in.
+    pub known_registry: fn(u64) -> Option<Address>,
     pub progress: Progress,
 }
 
@@ -55,6 +65,8 @@ pub struct Plan {
     file: WalletFile,
     options: Options,
     operator: Operator,
+    /// As the user sees them.
+    terms: Terms,
     /// The first missing step of the registration.
     next_step: Option<&'static str>,
     /// The contracts that accept only named senders, and do not know this one.
@@ -69,7 +81,8 @@ async fn connect(env: &Env, flag: &'static str, url: &str, chain_id: u64) -> Res
     let failed = |error: Error| WalletError::Endpoint { flag, error: Box::new(error) };
     let url: RpcUrl = url.parse().map_err(failed)?;
     let max_fee_per_gas = u128::from(Network::of(chain_id).max_fee_per_gas);
-    let options = EthereumOptions { chain_id: Some(chain_id), max_fee_per_gas, ..EthereumOptions::default() };
+    let proxies = Proxies::from_variables(proxy::variable).map_err(|why| failed(Error::Unusable(why.to_string())))?;
+    let options = EthereumOptions { chain_id: Some(chain_id), max_fee_per_gas, proxies, ..EthereumOptions::default() };
     EthereumChain::connect(&url, options, env).await.map_err(failed)
 }
 
@@ -96,12 +109,20 @@ impl Plan {
         if wallet.address() != account {
             return Err(WalletError::OtherAccount { operator: account, found: wallet.address() }.into());
         }
+        if let Some(set) = file.registry.tables()
+            && let Some(known) = (options.known_registry)(file.source_chain_id)
+            && set.registry != known
+        {
+            let why = format!("the file names the registry {}, but EigenLayer's is {known}", set.registry);
+            return Err(WalletError::Suspicious(why).into());
+        }
         let chain = connect(env, "--rpc", &options.rpc, avs.chain_id).await?;
         let source = match &options.source_rpc {
             Some(url) => connect(env, "--source-rpc", url, file.source_chain_id).await?,
             None if file.source_chain_id == avs.chain_id => chain.clone(),
             None => return Err(WalletError::NoSourceRpc(file.source_chain_id).into()),
         };
+        let terms = Terms::read(&source, file.registry).await?;
         let operator = Operator {
             env: env.clone(),
             chain,
@@ -118,6 +139,7 @@ impl Plan {
             file,
             options,
             operator,
+            terms,
             next_step: None,
             unnamed: Vec::new(),
             target: U256::ZERO,
@@ -202,7 +224,7 @@ impl Plan {
     }
 
     /// Describes everything that [`Plan::run`] may sign or spend, as pairs of a label and a text.
-    pub async fn rows(&self) -> Result<Vec<(&'static str, String)>, ServiceError> {
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
         let WalletFile { join, registry, source_chain_id, sender, .. } = &self.file;
         let service = &join.service;
         let mut rows = vec![
@@ -211,8 +233,9 @@ impl Plan {
             ("service manager", service.service_manager.to_string()),
             ("registry", format!("{} on chain {source_chain_id}", registry.address())),
         ];
-        rows.extend(self.operator.avs.eigenlayer_avs.map(|avs| ("EigenLayer AVS", avs.to_string())));
+        rows.extend(self.terms.avs.or(self.operator.avs.eigenlayer_avs).map(|avs| ("EigenLayer AVS", avs.to_string())));
         rows.extend(registry.tables().map(|set| ("operator set", set.id.to_string())));
+        rows.extend(self.terms.manager.map(|manager| ("allocations in", manager.to_string())));
         if matches!(registry, Registry::Middleware { .. }) {
             rows.push(("quorums", format!("{:?}", self.file.quorums)));
         }
@@ -223,7 +246,7 @@ impl Plan {
             None => "done".to_owned(),
         };
         rows.push(("registration", registration));
-        if let Some(slashing) = self.operator.slashing().await? {
+        if let Some(slashing) = &self.terms.slashing {
             let stake = match self.file.allocate.filter(|_| self.next_step.is_some()) {
                 Some(percent) => format!("allocates {percent} % of your stake, unless this set has a share already"),
                 None => "your allocations stay as they are".to_owned(),
@@ -242,7 +265,7 @@ impl Plan {
             ("domain hash", hash(2)),
             ("message hash", hash(34)),
         ]);
-        Ok(rows)
+        rows
     }
 
     /// Carries out the plan, and returns the signature of the join authorization. Adds it to the file at `path`, too.
@@ -255,6 +278,10 @@ impl Plan {
             let mut taken_steps = TakenSteps::default();
             while let Some((what, request)) = self.registration_step().await.map_err(coded)? {
                 taken_steps.add(what).map_err(coded)?;
+                if !self.terms.cover(what, &request) || Terms::read(source, self.file.registry).await? != self.terms {
+                    let why = "the allocation manager, the AVS or the slashing terms differ from those shown";
+                    return Err(WalletError::Suspicious(why.to_owned()).into());
+                }
                 self.send(source, source_rpc, what, &request).await?;
             }
         }
@@ -314,14 +341,22 @@ impl Plan {
         let from = self.file.join.operator;
         let env = &self.operator.env;
         let progress = self.options.progress;
-        match chain.prepare(&Elsewhere(from), request, 0, 0).await {
+        let gas = match chain.gas_and_fees(from, request).await {
             Err(error @ Error::Reverted(_)) if what == REGISTER => {
                 return Err(WalletError::Refused { operator: from, why: one_line(&error.to_string()) }.into());
             }
-            Err(error @ Error::Reverted(_)) => return Err(SendingError::Chain(error).into()),
             Err(Error::NoFunds { have, need, .. }) => return Err(self.no_funds(chain, what, have, need)),
-            _ => {}
+            Err(error) => return Err(SendingError::Chain(error).into()),
+            Ok((gas, _)) => gas,
+        };
+        let max = if [NAME_SENDER, FUND].contains(&what) { MAX_SENDER_GAS } else { MAX_REGISTRATION_GAS };
+        if gas > max {
+            let to = request.to.unwrap_or_default();
+            let why = format!("{to} needs a gas limit of {gas} to {what}, and the most for that is {max}");
+            return Err(WalletError::Suspicious(why).into());
         }
+        // A second estimate could be higher.
+        let request = &TransactionRequest { gas: Some(gas), ..request.clone() };
         let tx = match &self.options.account {
             Account::Key(key) => send(env, chain, key.as_ref(), what, request, progress).await?,
             Account::Cast(cast) => {

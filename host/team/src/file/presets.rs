@@ -71,6 +71,12 @@ static NETWORKS: [Network; 2] = [
 pub(super) const NAMES: [(&str, u32, u32); 4] =
     [("ethereum", 1, 1), ("base", 8453, 1), ("sepolia", 11_155_111, 11_155_111), ("base-sepolia", 84_532, 11_155_111)];
 
+/// Returns EigenLayer's registry of operator sets on a chain where operators register.
+#[must_use]
+pub fn known_registry(chain_id: u64) -> Option<Address> {
+    NETWORKS.iter().find(|network| network.chain_id == chain_id).map(|network| network.registry)
+}
+
 /// Sets the keys that the file omits, as far as they have defaults.
 pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: RegistryKind) {
     eigenlayer.staleness = eigenlayer.staleness.or(Some(DEFAULT_STALENESS));

@@ -31,7 +31,7 @@ pub(super) struct Cluster {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub is_admitted: bool,
-    /// One for each member that reports it, or only the one that the operator has signed.
+    /// The one that the operator has signed. Otherwise those that the team knows, once for each member that reports them.
     pub urls: Vec<String>,
     /// From verified statements.
     pub senders: BTreeSet<Address>,
@@ -48,11 +48,13 @@ pub(super) fn service(snapshot: &Snapshot<'_>) -> Service {
     Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: snapshot.service_manager }
 }
 
-/// Asks the `named` members for the others, and then asks those. `expected` is the cluster that the team has accepted.
+/// Asks the `named` members for the others, and then asks those. `expected` is the cluster that the team has accepted, and
+/// `listed` has the URLs in its descriptor.
 pub(super) async fn read(
     snapshot: &Snapshot<'_>,
     lock: &Lock,
     named: &[String],
+    listed: &[String],
     expected: Option<ClusterId>,
 ) -> Result<Cluster, SyncError> {
     let team = snapshot.team;
@@ -84,11 +86,7 @@ pub(super) async fn read(
         urls.retain(|url| is_admitted && url != OUTBOUND_HTTP_URL);
         urls = urls.iter().filter_map(|url| listener_url(url, &["http"]).ok()).collect();
         for url in urls.iter().cloned().collect::<BTreeSet<String>>() {
-            if !may_ask_member(&team.env, &url, named).await {
-                warn(
-                    snapshot,
-                    &format!("{url} is a private address: if it is the node of {operator}, add it with --member"),
-                );
+            if !may_use(snapshot, &url, operator, named).await {
                 urls.retain(|other| *other != url);
             } else if !named.contains(&url) {
                 others.insert(url);
@@ -98,6 +96,7 @@ pub(super) async fn read(
     }
     replies.extend(ask(snapshot, others).await);
 
+    let mut signed = BTreeMap::new();
     for statement in replies.iter().filter_map(|status| status.sender_statement.as_ref()) {
         let join = &statement.authorization.join;
         let Some(member) = members.get_mut(&join.operator).filter(|member| member.is_admitted) else { continue };
@@ -106,11 +105,44 @@ pub(super) async fn read(
             continue;
         }
         member.senders.insert(statement.sender);
-        if let Some(url) = listener_url(&join.http_url, &["http"]).ok().filter(|url| member.urls.contains(url)) {
-            member.urls = vec![url];
+        signed.insert(join.operator, join.http_url.as_str());
+    }
+
+    // A member can report its own proxy for any operator, and relay that operator's statement.
+    let is_known = |url: &str| named.iter().chain(listed).any(|known| is_same(known, url));
+    for (&operator, member) in &mut members {
+        let Some(&text) = signed.get(&operator) else {
+            if let Some(url) = member.url().filter(|url| !is_known(url)) {
+                warn(snapshot, &format!("{operator} has not signed {url}: if that is its node, add it with --member"));
+            }
+            member.urls.retain(|url| is_known(url));
+            continue;
+        };
+        let url = listener_url(text, &["http"]).ok().filter(|_| text != OUTBOUND_HTTP_URL);
+        if let Some(other) = member.urls.iter().find(|other| url.as_ref() != Some(*other)) {
+            warn(snapshot, &format!("a member reports {other} for {operator}, which has signed {text}"));
+        }
+        member.urls.clear();
+        if let Some(url) = url
+            && may_use(snapshot, &url, operator, named).await
+        {
+            member.urls.push(url);
         }
     }
     Ok(Cluster { id, members })
+}
+
+fn is_same(url: &str, other: &str) -> bool {
+    url.trim_end_matches('/') == other.trim_end_matches('/')
+}
+
+/// Whether a URL may be asked and published. Warns if not.
+async fn may_use(snapshot: &Snapshot<'_>, url: &str, operator: Address, named: &[String]) -> bool {
+    let is_allowed = may_ask_member(&snapshot.team.env, url, named).await;
+    if !is_allowed {
+        warn(snapshot, &format!("{url} is a private address: if it is the node of {operator}, add it with --member"));
+    }
+    is_allowed
 }
 
 fn warn(snapshot: &Snapshot<'_>, text: &str) {

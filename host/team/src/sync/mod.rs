@@ -5,6 +5,7 @@
 //! # Guarantees
 //! - A sender is listed only for an admitted operator that has signed for it, and has no other sender in the launch file or its lock.
 //! - Of the descriptor, only the cluster's id and the members' URLs come from members. Only the team changes an id that is recorded.
+//! - A URL is published only if its operator has signed it, the team has named it, or the descriptor lists it already.
 
 mod error;
 mod members;
@@ -74,7 +75,8 @@ pub async fn plan(team: &Team, options: &SyncOptions, delivery: &Delivery) -> Re
     let previous =
         block_in_place(|| existing_descriptor(team))?.ok_or_else(|| SyncError::NoDescriptor(path.clone()))?;
     let named = if options.members.is_empty() { &previous.join } else { &options.members };
-    let cluster = members::read(&snapshot, &previous_lock, named, options.cluster_id.or(previous.cluster_id)).await?;
+    let expected = options.cluster_id.or(previous.cluster_id);
+    let cluster = members::read(&snapshot, &previous_lock, named, &previous.join, expected).await?;
 
     let mut review = vec![match previous.cluster_id {
         None => format!("cluster {}, which is new: compare it with the operators' `eigenshift status`", cluster.id),

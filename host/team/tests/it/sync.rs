@@ -162,3 +162,21 @@ async fn only_a_sender_that_its_admitted_operator_has_signed_is_refunded_and_onl
     let accepted = SyncOptions { cluster_id: Some(successor), ..stage.options() };
     assert!(plan(&stage.team, &accepted, &key).await.unwrap().has_changes());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_url_that_only_a_member_reports_is_not_published() {
+    let mut stage = Stage::start().await;
+    let key = Delivery::Key(stage.world.owner.clone());
+    let statement = stage.statement(1, &account(1), SENDER, stage.world.now().await);
+    let signed = stage.nodes[1].url("");
+    // The first member reports its proxy as the second one's node.
+    let _real = std::mem::replace(&mut stage.nodes[1], Server::registry());
+    stage.serve(0, CLUSTER, None);
+    let named = stage.nodes[0].url("");
+    for (relayed, expected) in [(None, vec![named.clone()]), (Some(statement), vec![signed, named])] {
+        stage.serve(1, CLUSTER, relayed);
+        stage.sync(&key).await.unwrap();
+        let written = std::fs::read(launch::descriptor_path(&stage.team)).unwrap();
+        assert_eq!(Descriptor::parse(&written).unwrap().join, expected);
+    }
+}
