@@ -37,7 +37,8 @@ eigenshift() {
         "operator sign "*)
             command eigenshift "$@" --yes
             until_shown "$node" "check.* failed" ;;
-        "team launch "* | "team sync "* | "ask "*) command eigenshift "$@" --yes ;;
+        "team launch "* | "team sync "*) command eigenshift "$@" --yes ;;
+        "ask "*) XDG_CACHE_HOME=$logs command eigenshift "$@" --yes ;;
         *) command eigenshift "$@" ;;
     esac
 }

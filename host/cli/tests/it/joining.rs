@@ -324,12 +324,12 @@ async fn the_wallet_step_refuses_bad_input_resumes_and_pays_nothing_twice() {
     refuses("decoy.json --key own.key --yes", "but EigenLayer's is");
     assert_eq!(chain.transaction_count(account).await.unwrap(), 0);
 
-    let said = sign("wallet.json --key own.key --yes").success();
+    let said = sign("wallet.json --key own.key --yes --fund 0.05ether").success();
     let sender: Address = shown(&said, "sender ").unwrap().split(' ').next().unwrap().parse().unwrap();
     let sent = chain.transaction_count(account).await.unwrap();
     // The same state as after an interruption just before the signature.
     write(&desk, "wallet.json", &file);
-    sign("wallet.json --key own.key --yes").success();
+    sign("wallet.json --key own.key --yes --fund 0.05ether").success();
     let again = sign("wallet.json --key own.key").success();
     assert_eq!(shown(&again, "signature"), shown(&said, "signature"));
     assert_eq!(chain.transaction_count(account).await.unwrap(), sent);
