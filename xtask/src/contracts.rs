@@ -9,7 +9,7 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 17] = [
+const CONTRACTS: [&str; 18] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
@@ -21,6 +21,7 @@ const CONTRACTS: [&str; 17] = [
     "plugins/message-attestor/contracts",
     "plugins/onchain-squares/contracts",
     "plugins/points/contracts",
+    "plugins/templates/keeper/rust/contracts",
     "plugins/templates/paid/contracts",
     "plugins/templates/scores/rust/contracts",
     "plugins/templates/squares/rust/contracts",

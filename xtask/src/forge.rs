@@ -23,10 +23,11 @@ const LINTED: [&str; 11] = [
 ];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
-const PROJECTS: [&str; 7] = [
+const PROJECTS: [&str; 8] = [
     "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
     "plugins/points/contracts",
+    "plugins/templates/keeper/rust/contracts",
     "plugins/templates/paid/contracts",
     "plugins/templates/scores/rust/contracts",
     "plugins/templates/squares/rust/contracts",

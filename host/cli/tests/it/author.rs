@@ -360,6 +360,16 @@ pub fn observing(folder: &Path) {
 }
 
 #[test]
+fn the_templates_for_existing_contracts_pass_their_recorded_tasks() {
+    let workspace = tempfile::tempdir().unwrap();
+    for (name, component) in [("mailbox", "mailbox-avs.wasm"), ("keeper", "contract-keeper.wasm")] {
+        plugin(workspace.path(), &["new", name, "--lang", "rust", "--template", name]).success();
+        std::fs::copy(components().join(component), workspace.path().join(name).join("plugin.wasm")).unwrap();
+        plugin(workspace.path(), &["test", name]).success();
+    }
+}
+
+#[test]
 fn recorded_observations_are_combined_and_must_fit_the_manifest() {
     let workspace = tempfile::tempdir().unwrap();
     observing(workspace.path());

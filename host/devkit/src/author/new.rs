@@ -140,11 +140,15 @@ fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) ->
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
     let templates: &[Template] = if args.template.is_empty() { &[Template::Plain] } else { &args.template };
+    let is_rust = args.lang == Language::Rust;
+    let is_adapter = templates.iter().any(|template| template.is_adapter());
+    if is_adapter && (!is_rust || args.contract.is_some() || Recipe::of(templates).is_none()) {
+        return Err(AuthorError::AdapterWithOthers);
+    }
     let recipe = Recipe::of(templates).filter(|recipe| args.contract.is_none() || !recipe.has(Template::State));
     let is_paid = templates.contains(&Template::Paid);
     let recipe = recipe.ok_or(if is_paid { AuthorError::PaidWithOthers } else { AuthorError::PlainWithOthers })?;
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
-    let is_rust = args.lang == Language::Rust;
     let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
     let summary = if let Some(contract) = &args.contract {
         for_contract(args, contract, &folder, ruint)?
@@ -178,6 +182,9 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     }
     println!("  eigenshift plugin build   # build plugin.wasm");
     println!("  eigenshift plugin test    # run the recorded tasks in tasks.toml");
+    if is_adapter {
+        return Ok(());
+    }
     // The service of the template `observe` exists only in tasks.toml.
     let option = if recipe.has(Template::Observe) { "--recorded" } else { "" };
     println!("  eigenshift dev {option:<10} # run the plugin with three operators");
@@ -215,7 +222,11 @@ mod tests {
     }
 
     fn create(folder: &Path, options: &str) -> Result<(), AuthorError> {
-        let words = ["new", "my-avs", "--lang", "go", "--path", folder.to_str().unwrap()];
+        create_in("go", folder, options)
+    }
+
+    fn create_in(language: &str, folder: &Path, options: &str) -> Result<(), AuthorError> {
+        let words = ["new", "my-avs", "--lang", language, "--path", folder.to_str().unwrap()];
         let command: Command =
             clap::Parser::try_parse_from(words.into_iter().chain(options.split_whitespace())).unwrap();
         new(&command.args)
@@ -255,6 +266,22 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let error = create(&temp.path().join("project"), "--template paid,observe").unwrap_err();
         assert!(error.code() == "usage" && error.to_string().contains("--template onchain,observe"), "{error}");
+        assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_adapter_in_another_language_or_in_a_combination_is_refused_with_the_fix() {
+        let temp = tempfile::tempdir().unwrap();
+        for (language, options) in [
+            ("go", "--template mailbox"),
+            ("js", "--template keeper"),
+            ("rust", "--template mailbox,keeper"),
+            ("rust", "--template paid,keeper"),
+            ("rust", "--template mailbox --contract X.json"),
+        ] {
+            let error = create_in(language, &temp.path().join("project"), options).unwrap_err();
+            assert!(error.code() == "usage" && error.to_string().contains("--lang rust"), "{options}: {error}");
+        }
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
     }
 

@@ -62,6 +62,13 @@ const GUESTS: &[Guest] = &[
         leftover: None,
     },
     Guest {
+        name: "contract-keeper",
+        imports: &["chain", "config", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source"],
+        leftover: None,
+    },
+    Guest {
         name: "flights",
         imports: &["chain", "config", "http", "log", "secrets"],
         unused: &[],
@@ -90,6 +97,13 @@ const GUESTS: &[Guest] = &[
         leftover: None,
     },
     Guest { name: "incredible-squaring", imports: &["log"], unused: &[], exports: &["task-lifecycle"], leftover: None },
+    Guest {
+        name: "mailbox-avs",
+        imports: &["chain", "config", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission"],
+        leftover: None,
+    },
     Guest {
         name: "median-weather",
         imports: &["http", "log"],

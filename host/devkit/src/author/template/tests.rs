@@ -6,11 +6,13 @@ use super::*;
 
 type Project = BTreeMap<String, String>;
 
-/// Returns a project for each language and recipe.
+/// Returns a project for each recipe, in each language that has it.
 fn all(name: &str) -> Vec<(Language, &'static Recipe, Project)> {
     let mut all = Vec::new();
     for &language in Language::value_variants() {
-        for recipe in &RECIPES {
+        let is_offered =
+            |recipe: &&Recipe| language == Language::Rust || !recipe.templates.iter().any(|own| own.is_adapter());
+        for recipe in RECIPES.iter().filter(is_offered) {
             all.push((language, recipe, project(language, recipe, name, Ruint::Fixed).into_iter().collect()));
         }
     }
@@ -90,8 +92,11 @@ fn templates_decide_on_the_contract_and_on_observations() {
         let manifest = Manifest::parse(&files["avs.toml"]).unwrap();
         assert_eq!(manifest.observe.is_some(), recipe.has(Template::Observe), "{case}");
         assert_eq!(manifest.state.is_some(), recipe.has(Template::State), "{case}");
-        for path in ["contract.toml", "foundry.toml", "lib/eigenshift/avs/AvsBase.sol"] {
-            assert_eq!(files.contains_key(path), recipe.has_contract(), "{case}: {path}");
+        assert_eq!(files.contains_key("contract.toml"), recipe.has_contract(), "{case}");
+        // The keeper's contract is a forwarder, which asks no questions.
+        let has_solidity = recipe.has_contract() || recipe.has(Template::Keeper);
+        for path in ["foundry.toml", "lib/eigenshift/avs/AvsBase.sol"] {
+            assert_eq!(files.contains_key(path), has_solidity, "{case}: {path}");
         }
     }
 }
