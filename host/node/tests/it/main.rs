@@ -47,6 +47,7 @@ mod joins;
 mod listener_attacks;
 mod listings;
 mod load;
+mod mailbox;
 mod native;
 mod neighbours;
 mod nonce_gaps;

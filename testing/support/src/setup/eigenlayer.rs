@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 
@@ -20,6 +21,10 @@ const PACKAGES: [(&str, &str, &str); 3] = [
 
 /// The artifact of the only contract that needs linking.
 const COORDINATOR: &str = "SlashingRegistryCoordinator";
+
+/// The Go module that has `TaskMailbox`, which none of the crates has, and the module's hash as in a `go.sum`.
+const MAILBOX_MODULE: &str = "github.com/Layr-Labs/eigenlayer-contracts@v1.8.1";
+const MAILBOX_MODULE_SUM: &str = "h1:Vl1i9yielU9TIYKnTulJ5kBYvVtKrLeyQbWWRxBl3Os=";
 
 /// Returns a JSON file with the creation code of each contract. Downloads the packages if it is missing.
 pub fn contracts(workspace: &Workspace) -> Result<PathBuf> {
@@ -44,6 +49,26 @@ pub fn contracts(workspace: &Workspace) -> Result<PathBuf> {
         Ok(std::fs::write(folder.join("contracts.json"), serde_json::to_vec(&found)?)?)
     })?;
     Ok(folder.join("contracts.json"))
+}
+
+/// Returns a file with the creation code of `TaskMailbox` in hexadecimal. Downloads it with Go if it is missing.
+pub fn task_mailbox(workspace: &Workspace) -> Result<PathBuf> {
+    const FILE: &str = "TaskMailbox.hex";
+    let name = format!("task-mailbox-{}", packages::short_hash(MAILBOX_MODULE_SUM.as_bytes()));
+    let folder =
+        packages::cached(workspace, &name, "EigenLayer's TaskMailbox (for tests) from the Go proxy", |folder| {
+            let mut go = workspace.child("go", folder);
+            go.args(["mod", "download", "-json", MAILBOX_MODULE]).stderr(Stdio::inherit());
+            let output = go.output().with_context(|| workspace::cannot_start(&go, "go mod download"))?;
+            ensure!(output.status.success(), "go mod download failed: {}", String::from_utf8_lossy(&output.stdout));
+            let module: serde_json::Value = serde_json::from_slice(&output.stdout).context("go mod download")?;
+            let field = |name: &str| module.get(name).and_then(serde_json::Value::as_str).unwrap_or_default();
+            ensure!(field("Sum") == MAILBOX_MODULE_SUM, "{MAILBOX_MODULE} has the unexpected hash {}", field("Sum"));
+            let binding = std::fs::read_to_string(Path::new(field("Dir")).join("pkg/bindings/TaskMailbox/binding.go"))?;
+            let code = binding.lines().find_map(|line| line.trim().strip_prefix("Bin: \"")?.strip_suffix("\","));
+            Ok(std::fs::write(folder.join(FILE), code.context("the binding has no creation code")?)?)
+        })?;
+    Ok(folder.join(FILE))
 }
 
 fn package_folder(metadata: &serde_json::Value, name: &str) -> Option<PathBuf> {

@@ -36,6 +36,12 @@ pub fn eigenlayer_contracts() -> PathBuf {
     provide(&FILE, "EIGENSHIFT_EIGENLAYER", eigenlayer::contracts)
 }
 
+/// The file with the creation code of EigenLayer's `TaskMailbox`, in hexadecimal. `EIGENSHIFT_MAILBOX` overrides it.
+pub fn task_mailbox() -> PathBuf {
+    static FILE: Provided = OnceLock::new();
+    provide(&FILE, "EIGENSHIFT_MAILBOX", eigenlayer::task_mailbox)
+}
+
 /// The npm package with Safe's contracts. `EIGENSHIFT_SAFE` overrides it.
 pub fn safe_contracts() -> PathBuf {
     static FOLDER: Provided = OnceLock::new();
