@@ -37,6 +37,11 @@ abstract contract AvsBase is Batches, NotesTables {
     event Asked(uint32 indexed index, Question question);
     /// @notice `response` is the ABI encoding of the response struct.
     event Answered(uint32 indexed index, bytes response);
+    /// @notice Directly follows `Answered` if `logsCertificates()`. `createdBlock` has the event `Asked`. An empty proof
+    /// refers to the last `BatchCertified` before it.
+    event Certified(uint32 indexed index, uint32 createdBlock, bytes proof);
+    /// @notice Precedes a batch's answers if `logsCertificates()`.
+    event BatchCertified(uint32 referenceBlock, bytes32[] digests, bytes proof);
     /// @notice The consumer reverted, ran out of gas, or has no code. The answer stands, and nobody calls again.
     event CallbackFailed(uint32 indexed index, address indexed consumer);
 
@@ -92,6 +97,7 @@ abstract contract AvsBase is Batches, NotesTables {
         _requireThreshold(_answerDigest(questionHash, response), question.createdBlock, proof);
         delete _avsStorage().unanswered[index];
         emit Answered(index, response);
+        if (logsCertificates()) emit Certified(index, question.createdBlock, proof);
         _onAnswer(question, response);
         if (question.consumer != address(0)) _callConsumer(question, _callbackData(question, response));
         _afterAnswer(question, startGas);
@@ -159,6 +165,12 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @dev A task has 64 KiB. The default leaves 4 KiB for the question's other fields and the operators' observations.
     function avsMaxRequestBytes() public view virtual returns (uint32) {
         return 60 * 1024;
+    }
+
+    /// @notice Whether answers log their proofs, which a relay needs for an `AvsMirror`. Calldata is no substitute,
+    /// because anybody may answer through another contract.
+    function logsCertificates() public view virtual returns (bool) {
+        return false;
     }
 
     /// @dev Asks without a callback. `request` is `abi.encode` of the request struct.
@@ -231,6 +243,17 @@ abstract contract AvsBase is Batches, NotesTables {
 
     function _certificateChecker() internal view override returns (ICertificateChecker) {
         return registry;
+    }
+
+    /// @dev Logs before the first call, so that `Fees` divides the event's gas among the batch's answers.
+    function _openCertifiedBatch(
+        uint32 referenceBlock,
+        bytes calldata quorumNumbers,
+        bytes32[] calldata digests,
+        bytes calldata proof
+    ) internal virtual override {
+        super._openCertifiedBatch(referenceBlock, quorumNumbers, digests, proof);
+        if (logsCertificates()) emit BatchCertified(referenceBlock, digests, proof);
     }
 
     /// @dev A batch must not skip an answer that more gas would save, or a gas estimate would drop that answer.

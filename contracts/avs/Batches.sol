@@ -59,7 +59,7 @@ abstract contract Batches {
     ) public virtual {
         if (_batch != 0) revert NestedBatch();
         _requireOpenBatchCall(calls);
-        _open(referenceBlock, quorumNumbers, digests, proof);
+        _openCertifiedBatch(referenceBlock, quorumNumbers, digests, proof);
         bool anySucceeded;
         for (uint256 i = 0; i < calls.length; i++) {
             if (_runBatchCall(i, calls[i])) anySucceeded = true;
@@ -99,9 +99,13 @@ abstract contract Batches {
         }
     }
 
-    function _open(uint32 referenceBlock, bytes calldata quorumNumbers, bytes32[] calldata digests, bytes calldata proof)
-        private
-    {
+    /// @dev Checks the batch's signature, before its first call. An override must call `super`.
+    function _openCertifiedBatch(
+        uint32 referenceBlock,
+        bytes calldata quorumNumbers,
+        bytes32[] calldata digests,
+        bytes calldata proof
+    ) internal virtual {
         bytes32 batch = batchDigest(referenceBlock, digests);
         {
             (uint96[] memory signedStakes, uint96[] memory totalStakes) =

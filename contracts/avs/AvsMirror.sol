@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.28;
+
+import {AvsBase, ICertificateChecker} from "./AvsBase.sol";
+
+/// @title Verifies the answers of an `AvsBase` contract on another chain, and handles each at most once
+/// @notice Implement `_onDelivered`. A certificate proves that the operators signed an answer, not that the home
+/// contract accepted it, and every mirror accepts the same certificate. So use a mirror for feeds, not for transfers.
+/// @dev A proxy needs no initializer: the settings are immutable, and storage is namespaced. Needs transient storage
+/// (EIP-1153).
+abstract contract AvsMirror {
+    /// @notice The contract whose answers count, and the rules for their certificates.
+    /// @param schemaHash its `avsSchemaHash()`
+    /// @param quorumNumbers its `quorums()`; at most 32
+    /// @param firstIndex earlier questions are refused, such as those that a former mirror has handled
+    /// @param graceBlocks for how many blocks of this chain a superseded operator table still counts
+    struct Home {
+        uint256 chainId;
+        address avs;
+        bytes32 schemaHash;
+        bytes quorumNumbers;
+        uint8 thresholdPercentage;
+        uint32 firstIndex;
+        uint32 graceBlocks;
+    }
+
+    /// @notice From the home contract's events `Asked` and `Answered`.
+    struct Answer {
+        AvsBase.Question question;
+        bytes response;
+    }
+
+    /// @custom:storage-location erc7201:eigenshift.storage.AvsMirror
+    struct MirrorStorage {
+        mapping(uint32 word => uint256 bits) delivered;
+    }
+
+    /// @notice The hook has handled this answer, and never runs for its index again.
+    event Delivered(uint32 indexed index);
+    /// @notice The hook reverted, or used up `deliveryGas`. Anybody may deliver the answer again.
+    event DeliveryFailed(uint32 indexed index);
+
+    /// @notice Deploy the checker first. Name a home contract, 1 to 32 quorums, and a threshold from 1 to 100.
+    error InvalidHome();
+    /// @notice Pass one answer with its own proof, or at least one with the digests of its batch.
+    error InvalidAnswerCount(uint256 count);
+    /// @notice Every answer of the call has been delivered. `index` is the first one's.
+    error AlreadyDelivered(uint32 index);
+    /// @notice This mirror only takes questions from `firstIndex` on.
+    error BeforeFirstIndex(uint32 index, uint32 firstIndex);
+    /// @notice The batch does not list this answer: it is altered, or belongs to another batch, contract or schema.
+    error NotInBatch(bytes32 digest);
+    /// @notice Too little stake of one quorum has signed.
+    error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
+    /// @notice Less than `needed` gas was left before a hook. Raise the gas limit, or deliver fewer answers.
+    error InsufficientDeliveryGas(uint256 needed);
+    /// @notice `deliver` was called during another delivery.
+    error ReentrantDelivery();
+    /// @notice Only `deliver` may call `runDeliveryHook`.
+    error NotDelivering();
+
+    bytes32 private constant MIRROR_SLOT = 0x02cf18b9cefdc92c32c6a8623c9603742f47dbd84db4a6bcbfe63e330b3a6b00;
+    bytes32 private constant BATCH_TYPEHASH =
+        keccak256("EigenShiftBatch(uint256 chainId,address serviceManager,uint32 referenceBlock,bytes32[] digests)");
+    /// @dev The bytes of a question's hash that the schema's hash replaces, as in `AvsBase`.
+    bytes32 private constant SCHEMA_MASK = bytes32(uint256(type(uint32).max));
+    /// @dev Pays for the call itself, and for ending the delivery after a hook has burnt its gas.
+    uint256 private constant HOOK_OVERHEAD_GAS = 20_000;
+
+    /// @notice Knows the home contract's operators on this chain, and checks their signatures.
+    ICertificateChecker public immutable checker;
+    uint256 private immutable _homeChainId;
+    address private immutable _homeAvs;
+    bytes32 private immutable _schemaHash;
+    bytes32 private immutable _quorumNumbers;
+    uint256 private immutable _quorumCount;
+    uint8 private immutable _thresholdPercentage;
+    uint32 private immutable _firstIndex;
+    uint32 private immutable _graceBlocks;
+
+    bool private transient _isDelivering;
+
+    /// @param checker_ a `TableChecker`, `EcdsaTableChecker` or `RegistryCopy` on this chain
+    constructor(ICertificateChecker checker_, Home memory home_) {
+        uint256 quorumCount = home_.quorumNumbers.length;
+        if (address(checker_).code.length == 0 || home_.avs == address(0)) revert InvalidHome();
+        if (quorumCount == 0 || quorumCount > 32) revert InvalidHome();
+        if (home_.thresholdPercentage == 0 || home_.thresholdPercentage > 100) revert InvalidHome();
+        checker = checker_;
+        _homeChainId = home_.chainId;
+        _homeAvs = home_.avs;
+        _schemaHash = home_.schemaHash;
+        _quorumNumbers = bytes32(home_.quorumNumbers);
+        _quorumCount = quorumCount;
+        _thresholdPercentage = home_.thresholdPercentage;
+        _firstIndex = home_.firstIndex;
+        _graceBlocks = home_.graceBlocks;
+    }
+
+    /// @notice Checks a certificate, and runs the hook for each answer that is not delivered yet. Anybody may call it.
+    /// @param answers one answer with a proof of its own, or any answers of one batch
+    /// @param batchBlock the `referenceBlock` of the event `BatchCertified`; ignored without digests
+    /// @param digests all digests of that event, or none for an answer with its own proof
+    /// @param proof the signature, in the checker's encoding
+    function deliver(Answer[] calldata answers, uint32 batchBlock, bytes32[] calldata digests, bytes calldata proof)
+        external
+    {
+        if (_isDelivering) revert ReentrantDelivery();
+        _isDelivering = true;
+        if (digests.length == 0 ? answers.length != 1 : answers.length == 0) revert InvalidAnswerCount(answers.length);
+        _requireUndelivered(answers);
+        _requireThreshold(_signedDigest(answers, batchBlock, digests), proof);
+        for (uint256 i = 0; i < answers.length; i++) {
+            if (!isDelivered(answers[i].question.index)) _tryHook(answers[i]);
+        }
+        _isDelivering = false;
+    }
+
+    /// @notice Only `deliver` calls this. The separate call undoes a failed hook, and with it the answer's bit.
+    function runDeliveryHook(Answer calldata answer) external {
+        if (msg.sender != address(this) || !_isDelivering) revert NotDelivering();
+        uint32 index = answer.question.index;
+        _mirrorStorage().delivered[index >> 8] |= uint256(1) << (index & 0xff);
+        _onDelivered(answer.question, answer.response);
+    }
+
+    /// @notice Returns whether the hook has handled an answer to this question.
+    function isDelivered(uint32 index) public view returns (bool) {
+        return (_mirrorStorage().delivered[index >> 8] >> (index & 0xff)) & 1 != 0;
+    }
+
+    /// @notice Returns the constructor's settings.
+    function home() public view returns (Home memory) {
+        return Home(_homeChainId, _homeAvs, _schemaHash, _quorums(), _thresholdPercentage, _firstIndex, _graceBlocks);
+    }
+
+    /// @notice The gas that each hook gets, whatever the sender has estimated. Unused gas costs nothing.
+    function deliveryGas() public view virtual returns (uint32) {
+        return 1_000_000;
+    }
+
+    /// @dev Handles a certified answer. Answers arrive in any order and at any time, also after `question.deadline`.
+    /// `msg.sender` is this contract. A revert leaves the answer undelivered, and does not affect the others.
+    function _onDelivered(AvsBase.Question calldata question, bytes calldata response) internal virtual;
+
+    /// @dev Runs before the signature check, so that the slower of two relays pays for little more than calldata.
+    function _requireUndelivered(Answer[] calldata answers) private view {
+        bool isAnyNew = false;
+        for (uint256 i = 0; i < answers.length; i++) {
+            uint32 index = answers[i].question.index;
+            if (index < _firstIndex) revert BeforeFirstIndex(index, _firstIndex);
+            isAnyNew = isAnyNew || !isDelivered(index);
+        }
+        if (!isAnyNew) revert AlreadyDelivered(answers[0].question.index);
+    }
+
+    /// @dev What `AvsBase.digest` or `Batches.batchDigest` returns at home. A batch must list every answer.
+    function _signedDigest(Answer[] calldata answers, uint32 batchBlock, bytes32[] calldata digests)
+        private
+        view
+        returns (bytes32)
+    {
+        if (digests.length == 0) return _answerDigest(answers[0]);
+        uint256 position = 0;
+        for (uint256 i = 0; i < answers.length; i++) {
+            position = _findDigest(digests, _answerDigest(answers[i]), position);
+        }
+        bytes32 list = keccak256(abi.encodePacked(digests));
+        return keccak256(abi.encode(BATCH_TYPEHASH, _homeChainId, _homeAvs, batchBlock, list));
+    }
+
+    /// @dev Starts at the previous answer's position, so that answers in the batch's order need one pass in all.
+    function _findDigest(bytes32[] calldata digests, bytes32 digest, uint256 start) private pure returns (uint256) {
+        for (uint256 i = start; i < start + digests.length; i++) {
+            if (digests[i % digests.length] == digest) return i % digests.length;
+        }
+        revert NotInBatch(digest);
+    }
+
+    function _answerDigest(Answer calldata answer) private view returns (bytes32) {
+        bytes32 questionHash = keccak256(abi.encode(answer.question));
+        if (_schemaHash != 0) questionHash = (questionHash & ~SCHEMA_MASK) | (_schemaHash & SCHEMA_MASK);
+        return keccak256(abi.encode(_homeChainId, _homeAvs, questionHash, keccak256(answer.response)));
+    }
+
+    function _requireThreshold(bytes32 digest, bytes calldata proof) private {
+        // The home chain's block numbers mean nothing here. The checker refuses what was superseded by this block.
+        // forge-lint: disable-next-line(unsafe-typecast)
+        uint32 referenceBlock = block.number > _graceBlocks ? uint32(block.number - _graceBlocks) : 0;
+        (uint96[] memory signed, uint96[] memory total) =
+            checker.checkCertificate(digest, _quorums(), referenceBlock, proof);
+        for (uint256 i = 0; i < _quorumCount; i++) {
+            if (signed[i] == 0 || uint256(signed[i]) * 100 < uint256(total[i]) * _thresholdPercentage) {
+                revert ThresholdNotMet(signed[i], total[i]);
+            }
+        }
+    }
+
+    function _tryHook(Answer calldata answer) private {
+        bytes memory data = abi.encodeCall(this.runDeliveryHook, (answer));
+        uint256 hookGas = deliveryGas();
+        // Otherwise a gas estimate would settle on a limit at which the hook fails. A call forwards at most 63/64.
+        uint256 needed = hookGas * 64 / 63 + HOOK_OVERHEAD_GAS;
+        if (gasleft() < needed) revert InsufficientDeliveryGas(needed);
+        bool succeeded;
+        // Solidity's `call` would copy the revert data, whose size the hook's callees choose.
+        assembly ("memory-safe") {
+            succeeded := call(hookGas, address(), 0, add(data, 32), mload(data), 0, 0)
+        }
+        if (succeeded) emit Delivered(answer.question.index);
+        else emit DeliveryFailed(answer.question.index);
+    }
+
+    function _quorums() private view returns (bytes memory numbers) {
+        numbers = abi.encodePacked(_quorumNumbers);
+        uint256 count = _quorumCount;
+        assembly ("memory-safe") {
+            mstore(numbers, count)
+        }
+    }
+
+    function _mirrorStorage() private pure returns (MirrorStorage storage state) {
+        assembly ("memory-safe") {
+            state.slot := MIRROR_SLOT
+        }
+    }
+}
