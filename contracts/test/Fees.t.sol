@@ -18,6 +18,14 @@ contract StoringService is PaidService {
     }
 }
 
+contract LoggingService is PaidService {
+    constructor(ICertificateChecker checker, address owner_) PaidService(checker, owner_) {}
+
+    function logsCertificates() public pure override returns (bool) {
+        return true;
+    }
+}
+
 contract LatestConsumer {
     uint256 private _latest;
 
@@ -392,6 +400,17 @@ contract RefundGasTest is FeesKit {
 
     function test_aSingleAnswer() public {
         _assertCovers(_answerCall(_ask(PAYER, 1 ether, 0)), 1);
+    }
+
+    function test_loggedCertificates() public {
+        avs = new LoggingService(checker, OWNER);
+        _list(SENDER);
+        _assertCovers(_answerCall(_ask(PAYER, 1 ether, 0)), 1);
+        _assertCovers(_batchCall(_ask(PAYER, 1 ether, 0), new bytes[](1)), 1);
+        for (uint256 i = 0; i < 16; i++) {
+            _ask(PAYER, 1 ether, 0);
+        }
+        _assertCovers(_batchCall(2, new bytes[](16)), 16);
     }
 
     function test_anAnswerWithACallbackForAContract() public {

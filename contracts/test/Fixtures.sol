@@ -14,6 +14,7 @@ interface Vm is Cheats {
     }
 
     function assertLe(uint256 left, uint256 right) external pure;
+    function chainId(uint256 id) external;
     function cool(address account) external;
     function etch(address account, bytes calldata code) external;
     function expectEmit(bool topic1, bool topic2, bool topic3, bool data) external;

@@ -12,6 +12,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 const CONTRACTS: [&str; 18] = [
     "contracts",
     "contracts/readers",
+    "examples/price-mirror/contracts",
     "examples/price-oracle/contracts",
     "host/eigenlayer/contracts",
     "host/sim/contracts",

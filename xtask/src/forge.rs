@@ -8,22 +8,27 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 11] = [
+const LINTED: [&str; 15] = [
     "contracts/avs/AvsBase.sol",
+    "contracts/avs/AvsMirror.sol",
     "contracts/avs/Fees.sol",
     "contracts/avs/ReceiptMeter.sol",
     "contracts/avs/SharedState.sol",
     "contracts/interfaces/IAvsConsumer.sol",
     "contracts/launch",
+    "contracts/registries/RegistryCopy.sol",
     "contracts/test",
     "contracts/testing",
+    "testing/support/contracts/CountingMirror.sol",
+    "testing/support/contracts/LoggedSquares.sol",
     "testing/support/contracts/PaidEcho.sol",
     "testing/support/contracts/PaidSquares.sol",
     "testing/support/contracts/ScatterToken.sol",
 ];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
-const PROJECTS: [&str; 8] = [
+const PROJECTS: [&str; 9] = [
+    "examples/price-mirror/contracts",
     "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
     "plugins/points/contracts",
