@@ -23,16 +23,10 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
     /// @notice From this block on, earlier snapshots are superseded.
     event SnapshotPosted(uint32 indexed homeBlock, uint256 operators, uint96 totalStake);
 
-    /// @notice Post a snapshot of a home block after `newest`.
-    error SnapshotNotNewer(uint32 newest);
-    /// @notice Pass one stake for each key.
-    error LengthMismatch(uint256 keys, uint256 stakes);
-    /// @notice This key is not a point of G1, is not in ascending order of ids, or has no stake.
-    error InvalidOperator(uint256 position);
-    /// @notice No snapshot with operators has this number. Begin the proof with `snapshotAt(homeBlock)`, as four bytes.
-    error UnknownSnapshot(uint32 snapshot);
+    /// @notice A key is not a point of G1, is not in ascending order of ids, or has no stake.
+    error InvalidEncoding();
     /// @notice Snapshots only have quorum 0.
-    error OnlyQuorumZero();
+    error OtherQuorums();
 
     /// @dev Block and value of each checkpoint are both the snapshot's number.
     History.Checkpoint[] private _numbers;
@@ -47,15 +41,15 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
     /// @notice Posts what the registry's `operatorState([0])` returns at the end of `homeBlock`.
     /// @param keys the operators' keys in G1, sorted by id. Without any, no proof counts after the grace period.
     function post(uint32 homeBlock, uint256[2][] calldata keys, uint96[] calldata stakes) external onlyOwner {
-        if (homeBlock <= _newestTable()) revert SnapshotNotNewer(_newestTable());
-        if (keys.length != stakes.length) revert LengthMismatch(keys.length, stakes.length);
+        if (homeBlock <= _newestTable()) revert TableSuperseded(homeBlock, _newestTable());
+        if (keys.length != stakes.length) revert Membership.LengthMismatch(keys.length, stakes.length);
         Snapshot storage snapshot = _snapshots[homeBlock];
         bytes32 previous = 0;
         for (uint256 i = 0; i < keys.length; i++) {
             BN254.G1Point memory key = BN254.G1Point(keys[i][0], keys[i][1]);
             bytes32 id = keccak256(abi.encode(key));
             if (id <= previous || stakes[i] == 0 || BN254.isZero(key) || !BN254.isOnCurve(key)) {
-                revert InvalidOperator(i);
+                revert InvalidEncoding();
             }
             previous = id;
             snapshot.apk = BN254.plus(snapshot.apk, key);
@@ -84,12 +78,14 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         external
         returns (uint96[] memory signedStakes, uint96[] memory totalStakes)
     {
-        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) revert OnlyQuorumZero();
+        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) revert OtherQuorums();
+        // forge-lint: disable-next-line(unsafe-typecast)
         uint32 number = proof.length < 4 ? 0 : uint32(bytes4(proof));
         signedStakes = new uint96[](1);
         totalStakes = new uint96[](1);
         totalStakes[0] = _snapshots[number].totalStake;
-        if (totalStakes[0] == 0) revert UnknownSnapshot(number);
+        // Also if no snapshot has this number.
+        if (totalStakes[0] == 0) revert Membership.EmptyQuorum(0);
         _checkTable(number, referenceBlock);
         signedStakes[0] = _signedStake(_snapshots[number], digest, proof[4:]);
     }

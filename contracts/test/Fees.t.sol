@@ -186,7 +186,7 @@ contract FeesTest is FeesKit {
     }
 
     function test_theContractIsNoPayer() public {
-        vm.expectRevert(Fees.InvalidPayer.selector);
+        vm.expectPartialRevert(Fees.InvalidPayer.selector);
         PaidService(address(avs)).askFor{value: 1 ether}(address(avs));
     }
 

@@ -104,11 +104,11 @@ contract RegistryCopyTest {
         copy.checkCertificate(DIGEST, hex"00", 499, proof);
         vm.expectPartialRevert(TableHistory.TableSuperseded.selector);
         copy.checkCertificate(DIGEST, hex"00", 500, proof);
-        vm.expectPartialRevert(RegistryCopy.OnlyQuorumZero.selector);
+        vm.expectPartialRevert(RegistryCopy.OtherQuorums.selector);
         copy.checkCertificate(DIGEST, hex"01", 499, proof);
         bytes[3] memory unknown = [bytes(""), hex"0000000b", hex"00000014"];
         for (uint256 i = 0; i < unknown.length; i++) {
-            vm.expectPartialRevert(RegistryCopy.UnknownSnapshot.selector);
+            vm.expectPartialRevert(Membership.EmptyQuorum.selector);
             copy.checkCertificate(DIGEST, hex"00", 499, unknown[i]);
         }
     }
@@ -118,13 +118,13 @@ contract RegistryCopyTest {
         (uint256[2][] memory keys, uint96[] memory stakes) = _state();
         vm.expectPartialRevert(Owned.NotOwner.selector);
         copy.post(11, keys, stakes);
-        _assertRefused(10, keys, stakes, RegistryCopy.SnapshotNotNewer.selector);
-        _assertRefused(11, keys, new uint96[](1), RegistryCopy.LengthMismatch.selector);
-        _assertRefused(11, keys, new uint96[](2), RegistryCopy.InvalidOperator.selector);
+        _assertRefused(10, keys, stakes, TableHistory.TableSuperseded.selector);
+        _assertRefused(11, keys, new uint96[](1), Membership.LengthMismatch.selector);
+        _assertRefused(11, keys, new uint96[](2), RegistryCopy.InvalidEncoding.selector);
         keys[1] = keys[0];
-        _assertRefused(11, keys, stakes, RegistryCopy.InvalidOperator.selector);
+        _assertRefused(11, keys, stakes, RegistryCopy.InvalidEncoding.selector);
         keys[0] = [uint256(1), 1];
-        _assertRefused(11, keys, stakes, RegistryCopy.InvalidOperator.selector);
+        _assertRefused(11, keys, stakes, RegistryCopy.InvalidEncoding.selector);
     }
 
     function _assertRefused(uint32 homeBlock, uint256[2][] memory keys, uint96[] memory stakes, bytes4 reason) private {

@@ -29,7 +29,7 @@ contract Prices is AvsBase {
     }
 
     function avsSchemaHash() public pure override returns (bytes32) {
-        return Schema.selector ^ keccak256("(feed) -> (price,time)");
+        return Schema.selector ^ keccak256("(feed) -> (price, time)");
     }
 
     function thresholdPercentage() public pure override returns (uint8) {
