@@ -28,9 +28,10 @@ for project in projects/*; do
         (cd "$project" && "$python" -c 'from eigenshift import build; build.world()')
     fi
 done
-# The classifier's mock is no plugin, so it only gets the static checks.
-mkdir -p projects/classifier/src
+# These services are no plugins, so they only get the static checks.
+mkdir -p projects/{classifier,price-mirror}/src
 cp "$root/plugins/classifier/service.py" projects/classifier/src
+cp "$root/examples/price-mirror/service.py" projects/price-mirror/src
 (cd projects/plain && "$python" -m eigenshift.build types ../../types)
 "$lint_python/bin/ruff" check --no-cache --no-respect-gitignore --config "$settings/ruff.toml" sdk projects/*/src
 cp "$settings/pyrightconfig.json" .

@@ -91,7 +91,7 @@ fn tool(workspace: &Workspace, name: &str) -> Result<PathBuf> {
 
 pub fn ci_scripts(workspace: &Workspace) -> Result<()> {
     let mut shellcheck = workspace.child(tool(workspace, "shellcheck")?, &workspace.root);
-    workspace::run(shellcheck.args([".ci/run", ".ci/dependencies"]), "shellcheck")
+    workspace::run(shellcheck.args([".ci/run", ".ci/dependencies", "examples/price-mirror/run.sh"]), "shellcheck")
 }
 
 fn deny(workspace: &Workspace, arguments: &[&str]) -> Result<()> {

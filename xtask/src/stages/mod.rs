@@ -101,6 +101,7 @@ const STAGES: &[Stage] = {
                 ("web-service", walkthroughs::localnet::in_rust),
                 ("localnet", walkthroughs::localnet::launch_file),
                 ("localnet-state", walkthroughs::localnet::shared_state),
+                ("price-mirror", walkthroughs::localnet::price_mirror),
             ],
         ),
         stage(Extended, "mixed", &[Tests], &[("previous-release", releases::previous)])

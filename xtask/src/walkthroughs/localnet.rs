@@ -1,5 +1,5 @@
 //! Follow the web service's example in one language, and compare the output with the page. Also run `team localnet` with a production
-//! launch file, and with shared state.
+//! launch file, with shared state, and in the example `price-mirror`.
 
 use anyhow::{Context, Result};
 use eigenshift_testing::eigenlayer_contracts;
@@ -33,6 +33,13 @@ pub fn launch_file(workspace: &Workspace) -> Result<()> {
 
 pub fn shared_state(workspace: &Workspace) -> Result<()> {
     run(workspace, "a local network with shared state", "check_shared_state").map(drop)
+}
+
+pub fn price_mirror(workspace: &Workspace) -> Result<()> {
+    let commands = script(&read(workspace, "examples/price-mirror/README.md")?);
+    let tools = chain_tools::install(workspace)?;
+    let variables = format!("export ANVIL='{}' CAST='{}'", tools.anvil.display(), tools.cast.display());
+    run(workspace, "the example price-mirror", &format!("{variables}\ncd eigenshift\n{commands}")).map(drop)
 }
 
 pub fn launch_file_on_eigenlayer(workspace: &Workspace) -> Result<()> {

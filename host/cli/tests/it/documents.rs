@@ -43,6 +43,7 @@ const OTHERS: &[&str] = &[
     "cp eigenshift/plugins/target/components/points.wasm my-avs/plugin.wasm",
     "curl ",
     "docker ",
+    "examples/price-mirror/run.sh",
     "export ANVIL=",
     "export EIGENSHIFT_EIGENLAYER=",
     "fee=$(cast call ",
