@@ -4,6 +4,7 @@
 //! From the top down: each module uses only modules below it.
 //!
 //! - [`status`]: the production checklist.
+//! - [`mirror`]: deploys a mirror on another chain.
 //! - [`sync`]: refunds the members' senders, and publishes the descriptor.
 //! - [`rewards`]: plans and submits rewards.
 //! - [`operators`]: admits and ejects operators.
@@ -32,6 +33,7 @@ mod error;
 pub mod file;
 pub mod launch;
 pub mod lock;
+pub mod mirror;
 pub mod operators;
 pub mod rewards;
 mod simulation;

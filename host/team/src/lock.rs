@@ -43,6 +43,9 @@ pub struct Lock {
     /// their batches.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub superseded: BTreeMap<String, Vec<Address>>,
+    /// The `RegistryCopy` on each chain that has a mirror, by chain id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_copies: BTreeMap<String, Address>,
     /// The launch that these addresses belong to.
     pub launch: Option<Identity>,
 }

@@ -55,10 +55,10 @@ impl Team {
     ) -> Result<Self, TeamError> {
         let file = block_in_place(|| LaunchFile::read(path))?;
         let source_id = file.source_chain_id();
-        let chain = connect(env, "--rpc", rpc, file.chain_id).await?;
+        let chain = connect(env, "--rpc", rpc, Some(file.chain_id)).await?;
         let source = match source_rpc {
             _ if source_id == file.chain_id => chain.clone(),
-            Some(url) => connect(env, "--source-rpc", url, source_id).await?,
+            Some(url) => connect(env, "--source-rpc", url, Some(source_id)).await?,
             None => return Err(TeamError::NoSourceRpc(source_id)),
         };
         Ok(Self { env: env.clone(), path: path.to_owned(), file, chain, source, progress })
@@ -214,14 +214,14 @@ impl Step {
     }
 }
 
-async fn connect(env: &Env, flag: &'static str, url: &RpcUrl, chain_id: u64) -> Result<EthereumChain, TeamError> {
+pub(crate) async fn connect(
+    env: &Env,
+    flag: &'static str,
+    url: &RpcUrl,
+    chain_id: Option<u64>,
+) -> Result<EthereumChain, TeamError> {
     let proxies = Proxies::from_variables(proxy::variable).map_err(|why| Error::Unusable(why.to_string()))?;
-    let options = EthereumOptions {
-        chain_id: Some(chain_id),
-        poll_interval: POLL_INTERVAL,
-        proxies,
-        ..EthereumOptions::default()
-    };
+    let options = EthereumOptions { chain_id, poll_interval: POLL_INTERVAL, proxies, ..EthereumOptions::default() };
     EthereumChain::connect(url, options, env).await.map_err(|error| match error {
         Error::WrongChain { expected, found } => TeamError::WrongChain { flag, expected, found },
         other => other.into(),

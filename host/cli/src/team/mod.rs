@@ -4,6 +4,7 @@ mod args;
 mod init;
 mod input;
 mod launch;
+mod mirror;
 mod operators;
 mod rewards;
 mod status;
@@ -29,6 +30,8 @@ pub(crate) enum TeamCommand {
     Allow(operators::AllowArgs),
     /// Remove operators from the AVS. Run it again after the next operator table has arrived.
     Eject(operators::EjectArgs),
+    /// Deploy a mirror of the AVS's answers on another chain. Run it again after the operators have changed.
+    Mirror(mirror::MirrorArgs),
     /// Plan and submit the operators' rewards.
     Rewards {
         #[command(subcommand)]
@@ -48,6 +51,7 @@ pub(crate) async fn run(command: TeamCommand) -> Result<(), CliError> {
         TeamCommand::Status(args) => status::run(&args).await,
         TeamCommand::Allow(args) => operators::allow(&args).await,
         TeamCommand::Eject(args) => operators::eject(&args).await,
+        TeamCommand::Mirror(args) => mirror::run(&args).await,
         TeamCommand::Rewards { command } => rewards::run(command).await,
         TeamCommand::Localnet(args) => Ok(localnet::run(args, FACTORY).await?),
         TeamCommand::Rehearse(args) if args.serve => Ok(localnet::run_rehearsal(args, FACTORY).await?),

@@ -19,6 +19,12 @@ struct Schemes {
     ecdsa: Address,
 }
 
+impl Schemes {
+    const fn of(self, kind: RegistryKind) -> Address {
+        if kind.is_ecdsa() { self.ecdsa } else { self.bn254 }
+    }
+}
+
 struct Network {
     chain_id: u64,
     /// The chains that have the verifiers, at the same addresses.
@@ -77,16 +83,20 @@ pub fn known_registry(chain_id: u64) -> Option<Address> {
     NETWORKS.iter().find(|network| network.chain_id == chain_id).map(|network| network.registry)
 }
 
+/// Returns the verifier on a chain that gets the tables of `source_chain_id`.
+pub(crate) fn verifier(source_chain_id: u64, chain_id: u64, kind: RegistryKind) -> Option<Address> {
+    let network = NETWORKS.iter().find(|network| network.chain_id == source_chain_id)?;
+    network.destinations.contains(&chain_id).then_some(network.verifiers.of(kind))
+}
+
 /// Sets the keys that the file omits, as far as they have defaults.
 pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: RegistryKind) {
     eigenlayer.staleness = eigenlayer.staleness.or(Some(DEFAULT_STALENESS));
     eigenlayer.rewards_coordinator = eigenlayer.rewards_coordinator.or(rewards_coordinator(eigenlayer.chain_id));
     let Some(network) = NETWORKS.iter().find(|network| network.chain_id == eigenlayer.chain_id) else { return };
-    let select = |schemes: Schemes| if kind.is_ecdsa() { schemes.ecdsa } else { schemes.bn254 };
-    let verifiers = network.destinations.contains(&avs_chain_id).then_some(network.verifiers);
     eigenlayer.registry = eigenlayer.registry.or(Some(network.registry));
-    eigenlayer.calculator = eigenlayer.calculator.or(Some(select(network.calculators)));
-    eigenlayer.verifier = eigenlayer.verifier.or(verifiers.map(select));
+    eigenlayer.calculator = eigenlayer.calculator.or(Some(network.calculators.of(kind)));
+    eigenlayer.verifier = eigenlayer.verifier.or(verifier(eigenlayer.chain_id, avs_chain_id, kind));
 }
 
 /// Whether a calculator is one of Eigen Labs', which add up the shares of all strategies.

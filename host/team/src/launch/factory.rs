@@ -3,7 +3,7 @@
 use alloy_sol_types::SolValue;
 use eigenshift_chain::deploy::init_code;
 use eigenshift_chain::{Error, TransactionRequest};
-use eigenshift_types::{Address, keccak256};
+use eigenshift_types::{Address, Bytes, RegistryKind, keccak256};
 
 use crate::{LaunchFile, Step, create2};
 
@@ -11,6 +11,10 @@ const REGISTRAR: &str = include_str!("../../../../contracts/out/Registrar.json")
 const TEAM_REGISTRY: &str = include_str!("../../../../contracts/out/TeamRegistry.json");
 const TABLE_CHECKER: &str = include_str!("../../../../contracts/out/TableChecker.json");
 const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaTableChecker.json");
+
+pub(crate) fn table_checker_code(kind: RegistryKind) -> Result<Bytes, Error> {
+    init_code(if kind.is_ecdsa() { ECDSA_TABLE_CHECKER } else { TABLE_CHECKER })
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Deployment {
@@ -39,9 +43,8 @@ impl Deployment {
         let Some(eigenlayer) = &file.eigenlayer else {
             return Ok(Self::new(file, &init_code(TEAM_REGISTRY)?, &file.owner.abi_encode()));
         };
-        let compiled = if file.registry_kind.is_ecdsa() { ECDSA_TABLE_CHECKER } else { TABLE_CHECKER };
         let arguments = (eigenlayer.verifier.unwrap_or_default(), file.owner, eigenlayer.operator_set);
-        Ok(Self::new(file, &init_code(compiled)?, &arguments.abi_encode_params()))
+        Ok(Self::new(file, &table_checker_code(file.registry_kind)?, &arguments.abi_encode_params()))
     }
 
     pub(super) const fn exists(&self) -> bool {

@@ -28,6 +28,7 @@ use tokio::task::block_in_place;
 pub use self::admission::admission_steps;
 pub(crate) use self::descriptor::existing as existing_descriptor;
 pub use self::descriptor::{Launched, descriptor_path, replaceable_descriptor};
+pub(crate) use self::factory::table_checker_code;
 pub(crate) use self::outcome::check_contract;
 use self::state::{Slashing, State};
 pub use crate::create2::FACTORY;
@@ -231,7 +232,7 @@ async fn check_lock(team: &Team, lock: &Lock, state: &State) -> Result<(), TeamE
 }
 
 /// An owner that is a contract on one chain must be one on both. A key controls its account everywhere.
-async fn check_safe(team: &Team, delivery: &Delivery) -> Result<(), TeamError> {
+pub(crate) async fn check_safe(team: &Team, delivery: &Delivery) -> Result<(), TeamError> {
     let owner = team.file.owner;
     let mut is_safe = matches!(delivery, Delivery::Safe(_));
     let mut missing_on = None;
