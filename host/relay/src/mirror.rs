@@ -1,0 +1,333 @@
+//! Delivers answers to an `AvsMirror` on another chain.
+//!
+//! Each round judges answers at the destination's newest block, and sends the first undelivered ones. A verdict becomes an outcome when
+//! its block is finalized. A reorg clears the verdicts, so the next round resends. Only the contract keeps a hook from running twice.
+
+mod sender;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use alloy_sol_types::{SolCall, SolEvent};
+use async_trait::async_trait;
+use eigenshift_chain::calls::try_call;
+use eigenshift_chain::networks::Network;
+use eigenshift_chain::revert::explain;
+use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, Receipt, TransactionRequest};
+use eigenshift_env::Env;
+use eigenshift_env::files::file_error;
+use eigenshift_service::keys::password::Password;
+use eigenshift_service::keys::{self, KeyError};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, U256};
+
+use self::sender::{Sender, Turn};
+use crate::config::MirrorConfig;
+use crate::destination::{Answer, Certificate, Destination, Failure, Home, Outcome};
+
+/// A batch that needs more is split. It is below the cap of EIP-7825.
+const MAX_DELIVERY_GAS: u64 = 15_000_000;
+/// The most answers that one round reads, and so that one transaction has.
+const MAX_ROUND_ANSWERS: usize = 256;
+/// How far the relay searches back for the first snapshot after an answer's block.
+const MAX_SNAPSHOT_READS: usize = 64;
+const NOTE_INTERVAL: Duration = Duration::from_secs(60);
+
+mod abi {
+    alloy_sol_types::sol! {
+        struct Question { uint32 index; uint32 createdBlock; uint64 deadline; address consumer; uint32 callbackGas; bytes request; }
+        struct Answer { Question question; bytes response; }
+        struct Home {
+            uint256 chainId;
+            address avs;
+            bytes32 schemaHash;
+            bytes quorumNumbers;
+            uint8 thresholdPercentage;
+            uint32 firstIndex;
+            uint32 graceBlocks;
+        }
+        struct OperatorSet { address avs; uint32 id; }
+
+        event DeliveryFailed(uint32 indexed index);
+        function deliver(Answer[] answers, uint32 batchBlock, bytes32[] digests, bytes proof);
+        function isDelivered(uint32 index) returns (bool);
+        function home() returns (Home);
+        function checker() returns (address);
+
+        // The checkers, and EigenLayer's verifiers.
+        function snapshotAt(uint32 homeBlock) returns (uint32);
+        function verifier() returns (address);
+        function avs() returns (address);
+        function operatorSetId() returns (uint32);
+        function noteTable();
+        function notedTableAt(uint32 blockNumber) returns (uint32);
+        function latestReferenceTimestamp(OperatorSet set) returns (uint32);
+    }
+}
+
+/// Why a mirror gets no answers for now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MirrorError {
+    #[error(transparent)]
+    Chain(#[from] Error),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error("{0} is no mirror, or no checker of one: correct `address` and `rpc`, or run `eigenshift team mirror`")]
+    NoMirror(Address),
+    #[error("the mirror belongs to the contract {avs} on chain {chain_id}: correct `address`")]
+    OtherHome { chain_id: U256, avs: Address },
+    #[error("the mirror's chain lacks the operator table of time {0}: wait until EigenLayer transports it")]
+    NoTable(u32),
+    #[error("the mirror lacks the operators of home block {0}: the AVS's team must run `eigenshift team mirror` again")]
+    NoSnapshot(u32),
+}
+
+pub(crate) struct Mirror {
+    env: Env,
+    chain: EthereumChain,
+    address: Address,
+    checker: Address,
+    /// EigenLayer's verifier, and the operator set. `None` if the checker is a `RegistryCopy`.
+    tables: Option<(Address, abi::OperatorSet)>,
+    first_index: u32,
+    sender: Sender,
+    /// By index, with the number of the block at which each was reached. Those blocks are `judged_at` or its ancestors.
+    verdicts: BTreeMap<u32, (u64, Outcome)>,
+    judged_at: BlockRef,
+    /// Monotonic time.
+    next_note: Duration,
+}
+
+async fn read<C: SolCall>(chain: &dyn Chain, to: Address, call: C, at: B256) -> Result<C::Return, MirrorError> {
+    try_call(chain, to, call, at).await?.ok_or(MirrorError::NoMirror(to))
+}
+
+impl Mirror {
+    /// Connects, and checks that the contract mirrors `home`.
+    pub(crate) async fn open(config: &MirrorConfig, home: &Home) -> Result<Self, MirrorError> {
+        let address = config.address;
+        let (url, fallbacks) = config.rpc.split_first().ok_or(MirrorError::NoMirror(address))?;
+        let options = EthereumOptions { chain_id: None, fallbacks: fallbacks.to_vec(), ..home.options.clone() };
+        let chain = EthereumChain::connect(url, options, &home.env).await?;
+        let judged_at = chain.head().await?.block;
+        let at = judged_at.hash;
+        let found = read(&chain, address, abi::homeCall {}, at).await?;
+        if found.chainId != U256::from(home.chain.chain_id()) || found.avs != home.contract {
+            return Err(MirrorError::OtherHome { chain_id: found.chainId, avs: found.avs });
+        }
+        let checker = read(&chain, address, abi::checkerCall {}, at).await?;
+        let mut tables = None;
+        if try_call(&chain, checker, abi::snapshotAtCall { homeBlock: 0 }, at).await?.is_none() {
+            let avs = read(&chain, checker, abi::avsCall {}, at).await?;
+            let id = read(&chain, checker, abi::operatorSetIdCall {}, at).await?;
+            tables = Some((read(&chain, checker, abi::verifierCall {}, at).await?, abi::OperatorSet { avs, id }));
+        }
+        let password = Password::Interactive {
+            file: None,
+            ask: |path| {
+                Err(file_error(path, "the relay has no password: write the key as 64 hexadecimal digits").into())
+            },
+        };
+        let wallet = tokio::task::block_in_place(|| keys::account(&config.key, password))?;
+        let max_fee_per_gas = Network::of(chain.chain_id()).max_fee_per_gas.into();
+        Ok(Self {
+            env: home.env.clone(),
+            chain,
+            address,
+            checker,
+            tables,
+            first_index: found.firstIndex,
+            sender: Sender::new(wallet, max_fee_per_gas),
+            verdicts: BTreeMap::new(),
+            judged_at,
+            next_note: Duration::ZERO,
+        })
+    }
+
+    async fn round(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, MirrorError> {
+        let now = self.env.clock.monotonic();
+        if answers.is_empty() && now < self.next_note {
+            return Ok(Vec::new());
+        }
+        // Read first: the check below then proves that the verdicts are on the finalized chain.
+        let finalized = match self.chain.finalized().await {
+            Err(Error::NotFinalized) => 0,
+            header => header?.block.number,
+        };
+        let head = self.chain.head().await?.block;
+        if !self.chain.is_canonical(self.judged_at).await? {
+            self.verdicts.clear();
+        } else if head.number < self.judged_at.number {
+            return Ok(Vec::new());
+        }
+        self.judged_at = head;
+        let open: BTreeSet<u32> = answers.iter().map(|answer| answer.index).collect();
+        self.verdicts.retain(|index, _| open.contains(index));
+        let outcomes: Vec<Outcome> = answers
+            .iter()
+            .map_while(|answer| self.verdicts.get(&answer.index).filter(|verdict| verdict.0 <= finalized))
+            .map(|verdict| verdict.1.clone())
+            .collect();
+        if !outcomes.is_empty() {
+            return Ok(outcomes);
+        }
+
+        let Turn::Send(mined) = self.sender.turn(&self.chain, head.number, now).await? else { return Ok(outcomes) };
+        if let Some(receipt) = mined {
+            self.record(&receipt)?;
+        }
+        let request = match self.next_delivery(answers).await? {
+            None if now >= self.next_note => {
+                self.next_note = now + NOTE_INTERVAL;
+                self.missing_note().await?
+            }
+            delivery => delivery,
+        };
+        if let Some(request) = request {
+            self.sender.send(&self.chain, &request, now).await?;
+        }
+        Ok(outcomes)
+    }
+
+    fn judge(&mut self, index: u32, outcome: Outcome) {
+        self.verdicts.insert(index, (self.judged_at.number, outcome));
+    }
+
+    /// A revert is an error, so that a backoff limits what repeated ones cost. Usually another relay was faster.
+    fn record(&mut self, receipt: &Receipt) -> Result<(), Error> {
+        for log in &receipt.logs {
+            if let [signature, index] = log.topics.as_slice()
+                && log.address == self.address
+                && *signature == abi::DeliveryFailed::SIGNATURE_HASH
+            {
+                let reason = format!("the mirror's hook reverted in transaction {}", receipt.tx);
+                self.judge(U256::from_be_bytes(index.0).saturating_to(), Outcome::Refused(reason));
+            }
+        }
+        if receipt.success { Ok(()) } else { Err(Error::TransactionFailed(receipt.tx)) }
+    }
+
+    /// Judges answers until it finds some that the mirror would accept, and returns their transaction.
+    async fn next_delivery(&mut self, answers: &[Answer]) -> Result<Option<TransactionRequest>, MirrorError> {
+        let unjudged: Vec<&Answer> =
+            answers.iter().filter(|answer| !self.verdicts.contains_key(&answer.index)).collect();
+        let mut group: Vec<&Answer> = Vec::new();
+        for answer in unjudged.into_iter().take(MAX_ROUND_ANSWERS) {
+            let index = answer.index;
+            if group.first().is_some_and(|first| first.certificate != answer.certificate) {
+                break;
+            } else if index < self.first_index {
+                self.judge(index, Outcome::Refused("the question precedes the mirror's first index".to_owned()));
+            } else if read(&self.chain, self.address, abi::isDeliveredCall { index }, self.judged_at.hash).await? {
+                self.judge(index, Outcome::Delivered);
+            } else {
+                group.push(answer);
+            }
+        }
+        while let Some(first) = group.first().copied() {
+            match self.simulate(first, &group).await? {
+                Ok(data) => return Ok(Some(TransactionRequest::call(self.address, data))),
+                Err(reason) if group.len() == 1 => {
+                    self.judge(first.index, Outcome::Refused(reason));
+                    break;
+                }
+                // The cause may be the gas, or one of the answers.
+                Err(_) => group.truncate(group.len() / 2),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the calldata that delivers a group with the certificate of its `first` answer, or why the mirror never accepts it.
+    async fn simulate(&self, first: &Answer, group: &[&Answer]) -> Result<Result<Bytes, String>, MirrorError> {
+        let (block, digests, proof) = match &first.certificate {
+            None => return Ok(Err("the home contract has logged no certificate".to_owned())),
+            Some(Certificate::Single(proof)) => (first.question.createdBlock, Vec::new(), proof),
+            Some(Certificate::Batch(batch)) => (batch.reference_block, batch.digests.clone(), &batch.proof),
+        };
+        let answers = group.iter().copied().map(encode).collect();
+        let mut call = abi::deliverCall { answers, batchBlock: block, digests, proof: Bytes::new() };
+        let mut prefixes = vec![Vec::new()];
+        let mut missing = None;
+        if let Some(newest) = self.newest_table().await? {
+            if let Some(time) = table_time(proof).filter(|time| *time > newest) {
+                return Err(MirrorError::NoTable(time));
+            }
+        } else {
+            let snapshots = self.snapshots_around(block).await?;
+            missing = snapshots.iter().all(|number| *number < block).then_some(MirrorError::NoSnapshot(block));
+            prefixes = snapshots.iter().map(|number| number.to_be_bytes().to_vec()).collect();
+        }
+        let mut reason = String::new();
+        for prefix in prefixes {
+            call.proof = prefix.into_iter().chain(proof.iter().copied()).collect::<Vec<u8>>().into();
+            let data = Bytes::from(call.abi_encode());
+            match self.chain.call_with_gas(self.address, data.clone(), self.judged_at.hash, MAX_DELIVERY_GAS).await {
+                Ok(_) => return Ok(Ok(data)),
+                Err(Error::Reverted(data)) => reason = format!("the mirror refuses it: {}", explain(&data)),
+                Err(error) if error.is_deterministic() => reason = error.to_string(),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        missing.filter(|_| group.len() == 1).map_or(Ok(Err(reason)), Err)
+    }
+
+    /// Returns the last snapshot up to a home block, and the first one after it: a team posts a change only after it has happened.
+    async fn snapshots_around(&self, block: u32) -> Result<Vec<u32>, MirrorError> {
+        let up_to =
+            |block: u32| read(&self.chain, self.checker, abi::snapshotAtCall { homeBlock: block }, self.judged_at.hash);
+        let before = up_to(block).await?;
+        let mut after = 0;
+        let mut limit = u32::MAX;
+        for _ in 0..MAX_SNAPSHOT_READS {
+            let number = up_to(limit).await?;
+            if number <= block {
+                break;
+            }
+            after = number;
+            limit = number - 1;
+        }
+        Ok([before, after].into_iter().filter(|number| *number != 0).collect())
+    }
+
+    /// Returns the time of the verifier's newest table. `None` for a `RegistryCopy`.
+    async fn newest_table(&self) -> Result<Option<u32>, MirrorError> {
+        let Some((verifier, set)) = &self.tables else { return Ok(None) };
+        let call = abi::latestReferenceTimestampCall { set: set.clone() };
+        read(&self.chain, *verifier, call, self.judged_at.hash).await.map(Some)
+    }
+
+    /// Returns the transaction that starts a superseded table's grace period. A delivery has the same effect.
+    async fn missing_note(&self) -> Result<Option<TransactionRequest>, MirrorError> {
+        let Some(newest) = self.newest_table().await? else { return Ok(None) };
+        let call = abi::notedTableAtCall { blockNumber: u32::MAX };
+        let noted = read(&self.chain, self.checker, call, self.judged_at.hash).await?;
+        Ok((noted < newest).then(|| TransactionRequest::call(self.checker, abi::noteTableCall {}.abi_encode())))
+    }
+}
+
+/// Returns the first field of either of EigenLayer's certificates. Whoever answered at home has chosen its offset.
+fn table_time(proof: &[u8]) -> Option<u32> {
+    let offset: usize = U256::from_be_bytes(*proof.first_chunk::<32>()?).saturating_to();
+    Some(U256::from_be_bytes(*proof.get(offset..)?.first_chunk::<32>()?).saturating_to())
+}
+
+fn encode(answer: &Answer) -> abi::Answer {
+    let asked = &answer.question;
+    let question = abi::Question {
+        index: asked.index,
+        createdBlock: asked.createdBlock,
+        deadline: asked.deadline,
+        consumer: asked.consumer,
+        callbackGas: asked.callbackGas,
+        request: asked.request.clone(),
+    };
+    abi::Answer { question, response: answer.response.clone() }
+}
+
+#[async_trait]
+impl Destination for Mirror {
+    /// Without answers, it only notes a new operator table.
+    async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure> {
+        Ok(self.round(answers).await?)
+    }
+}
