@@ -1,5 +1,5 @@
 # Checks that each alert fires under its condition, and not earlier. `cargo xtask test page` runs this.
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, relay-alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
@@ -586,3 +586,73 @@ tests:
             exp_annotations:
               summary: "Tasks of x were released before their answers were final"
               description: "The ledger is half full or short of operator sets, so a reorg could lose an answer. Check whether the chain finalizes blocks, and whether the endpoints in `rpc` report that."
+  - interval: 1m
+    input_series:
+      - series: 'up{job="eigenshift-relay",instance="a"}'
+        values: 1 0x10
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftRelayDown
+      - eval_time: 7m
+        alertname: EigenShiftRelayDown
+        exp_alerts:
+          - exp_labels: {job: "eigenshift-relay", instance: "a"}
+            exp_annotations:
+              summary: "The relay at a is unreachable"
+              description: "Check its log, and restart it. It continues at its cursors."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_relay_consecutive_failures{destination="shop"}'
+        values: 0 1x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftRelayStuck
+      - eval_time: 17m
+        alertname: EigenShiftRelayStuck
+        exp_alerts:
+          - exp_labels: {destination: "shop"}
+            exp_annotations:
+              summary: "Answers do not reach shop"
+              description: "`eigenshift relay status` shows why. If it shows no failure, check that both chains finalize blocks."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_relay_waiting_seconds{destination="shop"}'
+        values: 0+60x90
+    alert_rule_test:
+      - eval_time: 70m
+        alertname: EigenShiftRelayStuck
+      - eval_time: 80m
+        alertname: EigenShiftRelayStuck
+        exp_alerts:
+          - exp_labels: {destination: "shop"}
+            exp_annotations:
+              summary: "Answers do not reach shop"
+              description: "`eigenshift relay status` shows why. If it shows no failure, check that both chains finalize blocks."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_relay_next_block{destination="shop"}'
+        values: 1 2x90
+    alert_rule_test:
+      - eval_time: 70m
+        alertname: EigenShiftRelayStuck
+      - eval_time: 80m
+        alertname: EigenShiftRelayStuck
+        exp_alerts:
+          - exp_labels: {destination: "shop"}
+            exp_annotations:
+              summary: "Answers do not reach shop"
+              description: "`eigenshift relay status` shows why. If it shows no failure, check that both chains finalize blocks."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_relay_refused_total{destination="shop"}'
+        values: 0 0 0 1x5
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EigenShiftRelayGaveUp
+      - eval_time: 4m
+        alertname: EigenShiftRelayGaveUp
+        exp_alerts:
+          - exp_labels: {destination: "shop"}
+            exp_annotations:
+              summary: "An answer will never reach shop"
+              description: "`eigenshift relay status` shows which one, and why."

@@ -219,7 +219,7 @@ impl<'a> Parts<'a> {
         let tree = empty(above.join(&name))?;
         copy(&self.program, &tree.join("eigenshift"))?;
         self.add_licences(&tree)?;
-        for name in ["eigenshift.service", "eigenshift.toml"] {
+        for name in ["eigenshift.service", "eigenshift-relay.service", "eigenshift.toml"] {
             copy(&self.packaging(name), &tree.join(name))?;
         }
         for entry in fs::read_dir(&self.help)? {
@@ -240,7 +240,9 @@ impl<'a> Parts<'a> {
         copy(&self.program, &tree.join("usr/bin/eigenshift"))?;
         copy(&self.packaging("eigenshift.toml"), &tree.join("usr/share/eigenshift/eigenshift.toml"))?;
         fs::create_dir_all(tree.join("etc/eigenshift"))?;
-        copy(&self.packaging("eigenshift.service"), &tree.join("usr/lib/systemd/system/eigenshift.service"))?;
+        for unit in ["eigenshift.service", "eigenshift-relay.service"] {
+            copy(&self.packaging(unit), &tree.join("usr/lib/systemd/system").join(unit))?;
+        }
         let documents = tree.join("usr/share/doc/eigenshift");
         self.add_licences(&documents)?;
         fs::rename(documents.join("LICENSE-MIT"), documents.join("copyright"))?;

@@ -20,7 +20,7 @@ says() { eventually 15 status_says "$1" "$2"; cat /tmp/output.log; }
 step "install it"
 dpkg --install eigenshift.deb
 [ "$(stat --format '%U %a' /var/lib/eigenshift)" = "eigenshift 700" ]
-[ -z "$(systemd-analyze verify eigenshift.service 2>&1)" ]
+[ -z "$(systemd-analyze verify eigenshift.service eigenshift-relay.service 2>&1)" ]
 man --where eigenshift
 systemd-analyze security --no-pager eigenshift.service | tail -1
 

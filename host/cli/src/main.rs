@@ -29,6 +29,7 @@ mod provided;
 mod questions;
 mod ready;
 mod recover;
+mod relay;
 mod rpc;
 mod run;
 mod settings;
@@ -132,6 +133,11 @@ enum Command {
         #[command(subcommand)]
         command: task::TaskCommand,
     },
+    /// Deliver an AVS's finalized answers to webhooks, and to mirrors on other chains. Anybody can run it.
+    Relay {
+        #[command(subcommand)]
+        command: relay::RelayCommand,
+    },
 }
 
 /// Why a command failed. Printed after `eigenshift: `, with exit code 1.
@@ -192,6 +198,8 @@ pub(crate) enum CliError {
     Roster(#[from] eigenshift_team::operators::RosterError),
     #[error("{code}: {0}", code = .0.code())]
     Rewards(#[from] eigenshift_team::rewards::RewardsError),
+    #[error("{code}: {0}", code = .0.code())]
+    Relay(#[from] eigenshift_relay::RelayError),
     /// Holds one line for each configuration error.
     #[error("{}", .0.join("\neigenshift: "))]
     InvalidConfig(Vec<String>),
@@ -250,7 +258,7 @@ fn main() -> ExitCode {
 async fn command() -> ExitCode {
     let cli = Cli::parse();
     eigenshift_service::logs::redirect_warnings(logs::warn);
-    let is_node = matches!(cli.command, Command::Run(_));
+    let is_service = matches!(cli.command, Command::Run(_) | Command::Relay { command: relay::RelayCommand::Run(_) });
     // Their errors can quote a member, or a contract that a descriptor names.
     let quotes_others =
         matches!(cli.command, Command::Avs { command: avs::AvsCommand::Join(_) | avs::AvsCommand::Describe(_) });
@@ -277,11 +285,12 @@ async fn command() -> ExitCode {
         Command::State { command } => questions::entry::run(command).await,
         Command::Ask(args) => ask::run(args).await,
         Command::Task { command } => task::run(command).await,
+        Command::Relay { command } => relay::run(command).await,
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if is_node {
+            if is_service {
                 logs::print_error(&format!("eigenshift: {error}"));
             } else if quotes_others {
                 eprintln!("eigenshift: {}", one_line(&error.to_string()));

@@ -12,7 +12,7 @@ use crate::logs;
 use crate::plugin::{Replies, View};
 
 /// Returns the types of request and response. If the contract states a `hash`, only types with that hash count.
-pub(super) fn schema(replies: &Replies, hash: B256) -> Option<Schema> {
+pub(crate) fn schema(replies: &Replies, hash: B256) -> Option<Schema> {
     let reported = replies.views.iter().filter_map(|(_, view)| view.bundles.schema_fields.as_deref());
     let fits = |schema: Schema| hash.is_zero() || schema.hash() == hash;
     let valid: Vec<&str> = reported.filter(|fields| Schema::parse(fields).is_some_and(fits)).collect();

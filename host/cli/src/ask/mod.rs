@@ -26,6 +26,7 @@ use tokio::task::block_in_place;
 
 use self::avs::Avs;
 use self::call::Call;
+pub(crate) use self::cluster::schema;
 use self::earlier::Record;
 pub(crate) use self::error::AskingError;
 use crate::keys::PasswordArgs;
@@ -76,7 +77,7 @@ pub async fn run(args: AskArgs) -> Result<(), CliError> {
     let descriptor = join::read_descriptor(&args.descriptor).await?;
     let avs = Avs::connect(descriptor, &args.descriptor, &args.rpc).await?;
     let replies = Members::of(&avs.descriptor).ask().await;
-    let schema = cluster::schema(&replies, avs.schema_hash);
+    let schema = schema(&replies, avs.schema_hash);
     let tx = match args.tx {
         Some(tx) if avs.has_transaction(tx).await.map_err(AskingError::Chain)? => tx,
         Some(tx) => return Err(AskingError::UnknownTransaction(tx).into()),

@@ -49,12 +49,16 @@ fn serve(reply: Arc<Mutex<Value>>) -> String {
     url
 }
 
+/// Installs a checker which reports that all stake has signed, whatever the proof.
+pub fn accept_every_proof(testbed: &Testbed, checker: Address) {
+    let stakes = hex::encode((vec![100_u64], vec![100_u64]).abi_encode_params());
+    testbed.chain_node.rpc("anvil_setCode", json!([checker, format!("0x60c0600a5f3960c05ff3{stakes}")])).unwrap();
+}
+
 impl World {
     async fn start() -> Self {
         let testbed = Testbed::start_with(Anvil::FAST_FINALITY, &["--base-fee", BASE_FEE]).await;
-        // This checker reports that all stake has signed, whatever the proof.
-        let stakes = hex::encode((vec![100_u64], vec![100_u64]).abi_encode_params());
-        testbed.chain_node.rpc("anvil_setCode", json!([CHECKER, format!("0x60c0600a5f3960c05ff3{stakes}")])).unwrap();
+        accept_every_proof(&testbed, CHECKER);
         let owner = development_wallet().unwrap();
         let arguments = (CHECKER, owner.address()).abi_encode_params();
         let contract = setup(&testbed.chain, &testbed.env, &owner).deploy(PAID_SQUARES, &arguments).await.unwrap();

@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 24] = [
+const ORDER: [&str; 25] = [
     "types",
     "config",
     "env",
@@ -34,6 +34,7 @@ const ORDER: [&str; 24] = [
     "service",
     "artifact",
     "team",
+    "relay",
     "build",
     "eigenlayer",
     "devkit",

@@ -34,6 +34,8 @@ const OTHERS: &[&str] = &[
     "cast ",
     "cd my-avs",
     "cd squares",
+    "chmod ",
+    "chown ",
     "cp -r eigenshift/plugins/classifier my-avs",
     "cp -r eigenshift/plugins/points my-avs",
     "cp -r eigenshift/wit/deps weather/wit",
@@ -43,6 +45,7 @@ const OTHERS: &[&str] = &[
     "cp eigenshift/plugins/target/components/points.wasm my-avs/plugin.wasm",
     "curl ",
     "docker ",
+    "echo \"whsec_",
     "examples/price-mirror/run.sh",
     "export ANVIL=",
     "export EIGENSHIFT_EIGENLAYER=",
@@ -60,6 +63,7 @@ const OTHERS: &[&str] = &[
     "systemctl ",
     "token=$(aws ecr ",
     "unzip ",
+    "useradd ",
 ];
 
 /// Returns every Markdown file of the repository with its text.
@@ -124,7 +128,7 @@ fn commands() -> (Commands, Commands) {
 
 /// Checks the words of an `eigenshift` command: its help has each subcommand and flag, and each file exists.
 fn check_binary(words: &[String]) {
-    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards", "state"];
+    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards", "state", "relay"];
     let depth = 1 + words.iter().take_while(|word| groups.contains(&word.as_str())).count();
     let path: Vec<&str> =
         words.iter().take(depth).map(String::as_str).take_while(|word| !word.starts_with('-')).collect();

@@ -44,6 +44,7 @@ mod projects;
 mod publishing;
 mod questions;
 mod recording;
+mod relay;
 mod releases;
 mod requests;
 mod rescue;

@@ -60,6 +60,15 @@ pub fn uniswap_contracts() -> PathBuf {
     })
 }
 
+/// The `node_modules` with the package `standardwebhooks`. `EIGENSHIFT_WEBHOOKS` overrides it.
+pub fn webhook_modules() -> PathBuf {
+    static FOLDER: Provided = OnceLock::new();
+    provide(&FOLDER, "EIGENSHIFT_WEBHOOKS", |workspace| {
+        let folder = packages::npm(workspace, &workspace.root.join("xtask/webhooks"), "webhooks", "standardwebhooks")?;
+        Ok(folder.join("node_modules"))
+    })
+}
+
 /// A failure is cached too, so that the other tests in the process fail immediately instead of repeating the setup.
 type Provided = OnceLock<Result<PathBuf>>;
 

@@ -1,0 +1,238 @@
+//! Reads finalized answers in chain order, and joins each with its question and its certificate.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use alloy_sol_types::{SolEvent, sol};
+use eigenshift_chain::avs_base::{Answered, Asked, Question};
+use eigenshift_chain::{Error, LogQuery};
+use eigenshift_types::logic::EventFilter;
+use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
+
+use crate::destination::{Answer, Batch, Certificate, Home, Position};
+use crate::error::RelayError;
+
+/// The bound of one read, of the cached questions, and of the answers in the queue. A single block may exceed it.
+const MAX_BYTES: usize = 1 << 20;
+const MAX_READ_BLOCKS: u64 = 2_000;
+const NEW_CHAIN_BLOCKS: u64 = 128;
+const MAX_QUEUED: usize = 256;
+const MAX_LOCATIONS: usize = 16_384;
+
+const ALL_EVENTS: [B256; 4] =
+    [Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH, Certified::SIGNATURE_HASH, BatchCertified::SIGNATURE_HASH];
+
+sol! {
+    event Certified(uint32 indexed index, uint32 createdBlock, bytes proof);
+    event BatchCertified(uint32 referenceBlock, bytes32[] digests, bytes proof);
+}
+
+/// An answer without its question, which can be hundreds of times as large.
+struct Found {
+    index: u32,
+    response: Bytes,
+    transaction: B256,
+    block: BlockRef,
+    position: Position,
+    certificate: Option<Certificate>,
+}
+
+/// Invariant: `queue`, then `found`, hold every unfinished answer before `unread`.
+pub(crate) struct Answers {
+    home: Home,
+    pub queue: Vec<Answer>,
+    found: VecDeque<Found>,
+    unread: Position,
+    /// The blocks in the next read. It shrinks when they have too many events.
+    span: u64,
+    /// The questions of the last reads, by index.
+    questions: BTreeMap<u32, Question>,
+    /// The block of each recent question.
+    locations: BTreeMap<u32, u64>,
+}
+
+fn decode<E: SolEvent>(log: &EventLog) -> Result<Option<E>, Error> {
+    if log.topics.first() != Some(&E::SIGNATURE_HASH) {
+        return Ok(None);
+    }
+    let event = E::decode_raw_log_validate(log.topics.iter().copied(), &log.data);
+    event.map(Some).map_err(|_| Error::Malformed(format!("invalid event in transaction {}", log.tx)))
+}
+
+/// `logs` are whole blocks.
+fn answers_in(logs: &[EventLog]) -> Result<Vec<Found>, Error> {
+    let mut found: Vec<Found> = Vec::new();
+    let mut batch: Option<(B256, Arc<Batch>)> = None;
+    for log in logs {
+        if let Some(Answered { index, response }) = decode::<Answered>(log)? {
+            let position = Position { block: log.block.number, log: log.index };
+            found.push(Found { index, response, transaction: log.tx, block: log.block, position, certificate: None });
+        } else if let Some(event) = decode::<BatchCertified>(log)? {
+            let certified = Batch { reference_block: event.referenceBlock, digests: event.digests, proof: event.proof };
+            batch = Some((log.tx, Arc::new(certified)));
+        } else if let Some(event) = decode::<Certified>(log)? {
+            let incomplete = || Error::Malformed(format!("an event of transaction {} is missing", log.tx));
+            let answer = found.last_mut().filter(|answer| answer.index == event.index).ok_or_else(incomplete)?;
+            answer.certificate = Some(if event.proof.is_empty() {
+                let (_, batch) = batch.as_ref().filter(|(tx, _)| *tx == log.tx).ok_or_else(incomplete)?;
+                Certificate::Batch(Arc::clone(batch))
+            } else {
+                Certificate::Single(event.proof)
+            });
+        }
+    }
+    Ok(found)
+}
+
+impl Answers {
+    pub(crate) const fn new(home: Home, from: Position) -> Self {
+        Self {
+            home,
+            queue: Vec::new(),
+            found: VecDeque::new(),
+            unread: from,
+            span: MAX_READ_BLOCKS,
+            questions: BTreeMap::new(),
+            locations: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the position before which every answer has left the queue, if none is left.
+    pub(crate) fn finished(&self) -> Option<Position> {
+        (self.queue.is_empty() && self.found.is_empty()).then_some(self.unread)
+    }
+
+    /// Reads at most one range of new blocks, and extends the queue. Returns whether more blocks are ready to be read.
+    pub(crate) async fn fill(&mut self) -> Result<bool, RelayError> {
+        let finalized = match self.home.chain.finalized().await {
+            // Only a new chain may lack a finalized block.
+            Err(Error::NotFinalized) if self.home.chain.heads().borrow().block.number < NEW_CHAIN_BLOCKS => {
+                return Ok(false);
+            }
+            header => header?.block,
+        };
+        if self.found.is_empty() && self.unread.block <= finalized.number {
+            let unread = self.unread;
+            let range = move |span: u64| (unread.block, finalized.number.min(unread.block.saturating_add(span - 1)));
+            let (logs, _, to) = self.read(&ALL_EVENTS, finalized, range).await?;
+            self.found.extend(answers_in(&logs)?.into_iter().filter(|answer| answer.position >= unread));
+            self.unread = Position { block: to.saturating_add(1), log: 0 };
+        }
+        while !self.is_full() {
+            let Some((index, block)) = self.found.front().map(|next| (next.index, next.block.number)) else { break };
+            let question = self.question(index, block, finalized).await?;
+            if let Some(Found { index, response, transaction, block, position, certificate }) = self.found.pop_front() {
+                self.queue.push(Answer { index, question, response, transaction, block, position, certificate });
+            }
+        }
+        Ok(self.unread.block <= finalized.number)
+    }
+
+    fn is_full(&self) -> bool {
+        let bytes = self.queue.iter().map(|answer| answer.question.request.len() + answer.response.len());
+        self.queue.len() >= MAX_QUEUED || bytes.sum::<usize>() >= MAX_BYTES
+    }
+
+    /// Searches backwards, at most through the contract's response window: indices rise with the blocks. `Certified` is no help here,
+    /// because most contracts lack it, and `block.number` is another chain's on some rollups.
+    async fn question(&mut self, index: u32, answered_in: u64, finalized: BlockRef) -> Result<Question, RelayError> {
+        if let Some(question) = self.questions.remove(&index) {
+            return Ok(question);
+        }
+        let mut to = self.locations.range(index..).next().map_or(answered_in, |(_, block)| answered_in.min(*block));
+        let max_span = if self.locations.contains_key(&index) { 1 } else { MAX_READ_BLOCKS };
+        loop {
+            let range = move |span: u64| (to.saturating_sub(span.min(max_span) - 1), to);
+            let (logs, from, _) = self.read(&[Asked::SIGNATURE_HASH], finalized, range).await?;
+            if let Some(question) = self.questions.remove(&index) {
+                return Ok(question);
+            }
+            let first = logs.first().map(decode::<Asked>).transpose()?.flatten();
+            if from == 0 || first.is_some_and(|asked| asked.index < index) {
+                return Err(RelayError::NoQuestion(index));
+            }
+            to = from - 1;
+        }
+    }
+
+    /// Reads the blocks that `range` selects for the widest span that fits, and remembers their questions. Also returns that range.
+    async fn read(
+        &mut self,
+        topics: &[B256],
+        finalized: BlockRef,
+        range: impl Fn(u64) -> (u64, u64) + Send,
+    ) -> Result<(Vec<EventLog>, u64, u64), Error> {
+        loop {
+            let (from, to) = range(self.span);
+            let filter = EventFilter { address: self.home.contract, topics0: topics.to_vec() };
+            let mut query = LogQuery::new(vec![filter], from, to);
+            query.max_bytes = MAX_BYTES;
+            // A cursor never returns, so an omitted event would be lost.
+            query.bound = Some(finalized);
+            query.is_permanent = true;
+            let logs = match self.home.chain.read_logs(&query).await {
+                Err(Error::TooLarge { .. }) if from < to => {
+                    self.span = (to - from).div_ceil(2);
+                    continue;
+                }
+                logs => logs?,
+            };
+            if logs.iter().map(LogQuery::bytes_of).sum::<usize>() < MAX_BYTES / 2 {
+                self.span = MAX_READ_BLOCKS.min(self.span * 2);
+            }
+            self.remember(&logs)?;
+            return Ok((logs, from, to));
+        }
+    }
+
+    fn remember(&mut self, logs: &[EventLog]) -> Result<(), Error> {
+        let cached = self.questions.values().map(|question| size_of::<Question>() + question.request.len());
+        if cached.sum::<usize>() > MAX_BYTES {
+            self.questions.clear();
+        }
+        for log in logs {
+            let Some(Asked { index, question }) = decode::<Asked>(log)? else { continue };
+            self.questions.insert(index, question);
+            self.locations.insert(index, log.block.number);
+            if self.locations.len() > MAX_LOCATIONS {
+                self.locations.pop_first();
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::Address;
+
+    use super::*;
+
+    fn log(tx: u8, event: &impl SolEvent) -> EventLog {
+        let (topics, data) = event.encode_log_data().split();
+        EventLog {
+            address: Address::ZERO,
+            topics,
+            data,
+            block: BlockRef::default(),
+            tx: B256::repeat_byte(tx),
+            index: 0,
+        }
+    }
+
+    fn answer(tx: u8, index: u32, proof: &'static [u8]) -> Vec<EventLog> {
+        let certified = Certified { index, createdBlock: 1, proof: Bytes::from_static(proof) };
+        vec![log(tx, &Answered { index, response: Bytes::new() }), log(tx, &certified)]
+    }
+
+    #[test]
+    fn an_answer_gets_its_own_proof_or_the_batch_of_its_transaction() {
+        let batch = vec![log(1, &BatchCertified { referenceBlock: 9, digests: Vec::new(), proof: Bytes::new() })];
+        let found = answers_in(&[batch.clone(), answer(1, 0, b""), answer(1, 1, b"own")].concat()).unwrap();
+        assert!(matches!(&found[0].certificate, Some(Certificate::Batch(batch)) if batch.reference_block == 9));
+        assert_eq!(found[1].certificate, Some(Certificate::Single(Bytes::from_static(b"own"))));
+        assert!(answers_in(&[batch, answer(2, 0, b"")].concat()).is_err());
+        assert!(answers_in(&answer(1, 0, b"own")[1..]).is_err(), "an omitted answer goes unnoticed");
+        assert_eq!(answers_in(&answer(1, 0, b"own")[..1]).unwrap()[0].certificate, None);
+    }
+}
