@@ -9,7 +9,7 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 18] = [
+const CONTRACTS: [&str; 19] = [
     "contracts",
     "contracts/readers",
     "examples/price-mirror/contracts",

@@ -200,6 +200,8 @@ pub(crate) enum CliError {
     Rewards(#[from] eigenshift_team::rewards::RewardsError),
     #[error("{code}: {0}", code = .0.code())]
     Relay(#[from] eigenshift_relay::RelayError),
+    #[error("{code}: {0}", code = .0.code())]
+    Mirror(#[from] eigenshift_team::mirror::MirrorError),
     /// Holds one line for each configuration error.
     #[error("{}", .0.join("\neigenshift: "))]
     InvalidConfig(Vec<String>),

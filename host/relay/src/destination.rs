@@ -70,7 +70,7 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[async_trait]
 pub trait Destination: Send {
-    /// Works on `answers`: the consecutive answers after the cursor, at least one. Returns the outcomes of as many leading answers as
+    /// Works on `answers`: the consecutive answers after the cursor, if any. Returns the outcomes of as many leading answers as
     /// are final, and the cursor passes those.
     ///
     /// The next call gets the remaining answers again, followed by newer ones, up to a bound on memory. It follows at once if there

@@ -155,11 +155,9 @@ impl Follower {
             },
         };
         let destination = self.destination.insert(destination);
-        if self.answers.queue.is_empty() {
-            return Ok(if has_more_blocks { Step::Advanced } else { Step::Idle });
-        }
         let outcomes = destination.deliver(&self.answers.queue).await;
         Ok(match outcomes {
+            Ok(_) if has_more_blocks && self.answers.queue.is_empty() => Step::Advanced,
             Ok(outcomes) if outcomes.is_empty() => Step::Idle,
             Ok(outcomes) => {
                 self.pass(outcomes);

@@ -32,6 +32,7 @@ mod languages;
 mod launch;
 mod libraries;
 mod machines;
+mod mirrors;
 mod mistakes;
 mod modules;
 mod neighbours;

@@ -44,6 +44,7 @@ mod idle;
 mod incidents;
 mod join_authorizations;
 mod joins;
+mod keeper;
 mod listener_attacks;
 mod listings;
 mod load;

@@ -4,6 +4,7 @@
 //! Each takes its result from an environment variable if that is set.
 
 pub mod chain_tools;
+pub mod chainlink;
 pub mod eigenlayer;
 pub mod guests;
 pub mod packages;
