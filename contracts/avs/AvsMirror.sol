@@ -13,7 +13,8 @@ abstract contract AvsMirror {
     /// @param schemaHash its `avsSchemaHash()`
     /// @param quorumNumbers its `quorums()`; at most 32
     /// @param firstIndex earlier questions are refused, such as those that a former mirror has handled
-    /// @param graceBlocks for how many blocks of this chain a superseded operator table still counts
+    /// @param graceBlocks for how many blocks of this chain a superseded operator table still counts. One that was
+    /// superseded before this contract's deployment never does.
     struct Home {
         uint256 chainId;
         address avs;
@@ -32,7 +33,7 @@ abstract contract AvsMirror {
 
     /// @custom:storage-location erc7201:eigenshift.storage.AvsMirror
     struct MirrorStorage {
-        mapping(uint32 word => uint256 bits) delivered;
+        mapping(uint32 index => bytes32 answerHash) delivered;
     }
 
     /// @notice The hook has handled this answer, and never runs for its index again.
@@ -77,6 +78,7 @@ abstract contract AvsMirror {
     uint8 private immutable _thresholdPercentage;
     uint32 private immutable _firstIndex;
     uint32 private immutable _graceBlocks;
+    uint256 private immutable _deploymentBlock;
 
     bool private transient _isDelivering;
 
@@ -95,6 +97,7 @@ abstract contract AvsMirror {
         _thresholdPercentage = home_.thresholdPercentage;
         _firstIndex = home_.firstIndex;
         _graceBlocks = home_.graceBlocks;
+        _deploymentBlock = block.number;
     }
 
     /// @notice Checks a certificate, and runs the hook for each answer that is not delivered yet. Anybody may call it.
@@ -116,17 +119,22 @@ abstract contract AvsMirror {
         _isDelivering = false;
     }
 
-    /// @notice Only `deliver` calls this. The separate call undoes a failed hook, and with it the answer's bit.
+    /// @notice Only `deliver` calls this. The separate call undoes a failed hook, and with it the answer's record.
     function runDeliveryHook(Answer calldata answer) external {
         if (msg.sender != address(this) || !_isDelivering) revert NotDelivering();
-        uint32 index = answer.question.index;
-        _mirrorStorage().delivered[index >> 8] |= uint256(1) << (index & 0xff);
+        _mirrorStorage().delivered[answer.question.index] = keccak256(abi.encode(answer));
         _onDelivered(answer.question, answer.response);
     }
 
     /// @notice Returns whether the hook has handled an answer to this question.
     function isDelivered(uint32 index) public view returns (bool) {
-        return (_mirrorStorage().delivered[index >> 8] >> (index & 0xff)) & 1 != 0;
+        return deliveredHash(index) != 0;
+    }
+
+    /// @notice Returns `keccak256(abi.encode(answer))` of the `Answer` that the hook has handled, or 0. After a reorg at
+    /// home, it may differ from the answer that the home contract has for this index.
+    function deliveredHash(uint32 index) public view returns (bytes32) {
+        return _mirrorStorage().delivered[index];
     }
 
     /// @notice Returns the constructor's settings.
@@ -185,8 +193,10 @@ abstract contract AvsMirror {
 
     function _requireThreshold(bytes32 digest, bytes calldata proof) private {
         // The home chain's block numbers mean nothing here. The checker refuses what was superseded by this block.
+        // Before its first note it would refuse no table, so the block never precedes the deployment.
+        bool isYoung = block.number < _deploymentBlock + _graceBlocks;
         // forge-lint: disable-next-line(unsafe-typecast)
-        uint32 referenceBlock = block.number > _graceBlocks ? uint32(block.number - _graceBlocks) : 0;
+        uint32 referenceBlock = uint32(isYoung ? _deploymentBlock : block.number - _graceBlocks);
         (uint96[] memory signed, uint96[] memory total) =
             checker.checkCertificate(digest, _quorums(), referenceBlock, proof);
         for (uint256 i = 0; i < _quorumCount; i++) {

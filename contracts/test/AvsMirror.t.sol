@@ -33,6 +33,8 @@ contract AvsMirrorTest is AvsTest {
     address private constant VERIFIER = address(0xE16E);
     uint32 private constant GRACE_BLOCKS = 100;
     uint32 private constant BATCH_BLOCK = 1;
+    /// @dev The reference block of a mirror that is younger than its grace period.
+    uint32 private constant DEPLOYMENT_BLOCK = 1;
 
     LoggedSquares private avs = new LoggedSquares(checker);
     AvsMirror.Home private home;
@@ -47,7 +49,7 @@ contract AvsMirrorTest is AvsTest {
         for (uint32 i = 0; i < 3; i++) {
             digests.push(avs.digest(questionOf(avs, avs.ask(12)), abi.encode(144)));
         }
-        batchProof = certify(avs.batchDigest(BATCH_BLOCK, digests), 0, 67);
+        batchProof = certify(avs.batchDigest(BATCH_BLOCK, digests), DEPLOYMENT_BLOCK, 67);
     }
 
     function test_certificatesAreLoggedOnlyOnRequestAndInOrder() public {
@@ -75,7 +77,7 @@ contract AvsMirrorTest is AvsTest {
     function test_aHookRunsOnceOnAnotherChainAndADuplicateNeedsNoProof() public {
         vm.chainId(home.chainId + 1);
         AvsMirror.Answer[] memory answers = _answers(hex"01");
-        mirror.deliver(answers, 0, none, certify(digests[1], 0, 67));
+        mirror.deliver(answers, 0, none, certify(digests[1], DEPLOYMENT_BLOCK, 67));
         vm.expectRevert(abi.encodeWithSelector(AvsMirror.AlreadyDelivered.selector, 1));
         mirror.deliver(answers, 0, none, "");
         _assertRuns(0, 1, 0);
@@ -89,11 +91,15 @@ contract AvsMirrorTest is AvsTest {
         _assertRuns(1, 1, 1);
     }
 
-    function test_eachIndexHasItsOwnBit(uint32 index, uint32 other) public {
+    function test_eachIndexRecordsItsOwnAnswer(uint32 index, uint32 other) public {
         AvsMirror.Answer[] memory answers = _answers(hex"00");
         answers[0].question.index = index;
-        mirror.deliver(answers, 0, none, certify(avs.digest(answers[0].question, answers[0].response), 0, 67));
+        mirror.deliver(
+            answers, 0, none, certify(avs.digest(answers[0].question, answers[0].response), DEPLOYMENT_BLOCK, 67)
+        );
         vm.assertTrue(mirror.isDelivered(index) && mirror.isDelivered(other) == (other == index));
+        vm.assertTrue(mirror.deliveredHash(index) == keccak256(abi.encode(answers[0])));
+        vm.assertTrue(mirror.deliveredHash(index ^ 1) == 0);
         vm.assertFalse(
             mirror.isDelivered(index ^ 1) || mirror.isDelivered(index ^ 128) || mirror.isDelivered(index ^ 256)
         );
@@ -108,7 +114,7 @@ contract AvsMirrorTest is AvsTest {
             if (i == 2) other.schemaHash = 0;
             mirror = new CountingMirror(checker, other);
             vm.expectPartialRevert(TestChecker.OtherDigest.selector);
-            mirror.deliver(answers, 0, none, certify(digests[0], 0, 67));
+            mirror.deliver(answers, 0, none, certify(digests[0], DEPLOYMENT_BLOCK, 67));
             vm.expectPartialRevert(AvsMirror.NotInBatch.selector);
             mirror.deliver(answers, BATCH_BLOCK, digests, batchProof);
         }
@@ -117,7 +123,7 @@ contract AvsMirrorTest is AvsTest {
     function test_anAnswerThatTheProofDoesNotCoverIsRefused() public {
         AvsMirror.Answer[] memory answers = _answers(hex"0001");
         vm.expectPartialRevert(AvsMirror.InvalidAnswerCount.selector);
-        mirror.deliver(answers, 0, none, certify(digests[0], 0, 67));
+        mirror.deliver(answers, 0, none, certify(digests[0], DEPLOYMENT_BLOCK, 67));
         vm.expectPartialRevert(AvsMirror.InvalidAnswerCount.selector);
         mirror.deliver(new AvsMirror.Answer[](0), BATCH_BLOCK, digests, batchProof);
         answers[1].response = abi.encode(145);
@@ -129,7 +135,9 @@ contract AvsMirrorTest is AvsTest {
 
     function test_anIndexBelowTheFirstIsRefused() public {
         home.firstIndex = 1;
+        vm.roll(DEPLOYMENT_BLOCK);
         mirror = new CountingMirror(checker, home);
+        vm.roll(DEPLOYMENT_BLOCK + 1);
         vm.expectPartialRevert(AvsMirror.BeforeFirstIndex.selector);
         mirror.deliver(_answers(hex"0100"), BATCH_BLOCK, digests, batchProof);
         mirror.deliver(_answers(hex"01"), BATCH_BLOCK, digests, batchProof);
@@ -137,9 +145,11 @@ contract AvsMirrorTest is AvsTest {
 
     function test_tooLittleOrNoStakeInAnyQuorumIsRefused() public {
         home.quorumNumbers = hex"0002";
+        vm.roll(DEPLOYMENT_BLOCK);
         mirror = new CountingMirror(checker, home);
+        vm.roll(DEPLOYMENT_BLOCK + 1);
         vm.expectRevert(abi.encodeWithSelector(AvsMirror.ThresholdNotMet.selector, 66, 100));
-        mirror.deliver(_answers(hex"00"), 0, none, abi.encode(digests[0], 0, hex"6442"));
+        mirror.deliver(_answers(hex"00"), 0, none, abi.encode(digests[0], DEPLOYMENT_BLOCK, hex"6442"));
         vm.mockCall(address(checker), checker.checkCertificate.selector, abi.encode(new uint96[](2), new uint96[](2)));
         vm.expectRevert(abi.encodeWithSelector(AvsMirror.ThresholdNotMet.selector, 0, 0));
         mirror.deliver(_answers(hex"00"), 0, none, "");
@@ -171,7 +181,9 @@ contract AvsMirrorTest is AvsTest {
     }
 
     function test_noGasLimitStarvesAHookEvenAfterOneThatBurnsItsGas(uint256 gasLimit) public {
+        vm.roll(DEPLOYMENT_BLOCK);
         mirror = new UnrulyMirror(checker, home);
+        vm.roll(DEPLOYMENT_BLOCK + 1);
         gasLimit %= 3e6;
         try mirror.deliver{gas: gasLimit}(_answers(hex"000102"), BATCH_BLOCK, digests, batchProof) {
             _assertRuns(1, 0, 1);
@@ -181,7 +193,9 @@ contract AvsMirrorTest is AvsTest {
     }
 
     function test_aHookCannotDeliver() public {
+        vm.roll(DEPLOYMENT_BLOCK);
         UnrulyMirror unruly = new UnrulyMirror(checker, home);
+        vm.roll(DEPLOYMENT_BLOCK + 1);
         unruly.plan(abi.encodeCall(AvsMirror.deliver, (_answers(hex"00"), BATCH_BLOCK, digests, batchProof)));
         unruly.deliver(_answers(hex"01"), BATCH_BLOCK, digests, batchProof);
         vm.assertTrue(keccak256(unruly.reply()) == keccak256(abi.encodePacked(AvsMirror.ReentrantDelivery.selector)));
@@ -207,6 +221,23 @@ contract AvsMirrorTest is AvsTest {
         _mockVerifier();
         bytes memory proof = abi.encode(IEcdsa.ECDSACertificate(1, avs.batchDigest(BATCH_BLOCK, digests), ""));
         _assertGrace(new EcdsaTableChecker(IEcdsa(VERIFIER), address(1), 0), proof);
+    }
+
+    function test_aNewMirrorRefusesTablesThatWereSupersededBeforeItsDeployment() public {
+        _mockVerifier();
+        vm.mockCall(VERIFIER, IBn254.latestReferenceTimestamp.selector, abi.encode(2));
+        vm.roll(1000);
+        mirror = new CountingMirror(new TableChecker(IBn254(VERIFIER), address(1), 0), home);
+        vm.roll(1001);
+        IBn254.BN254Certificate memory certificate;
+        certificate.referenceTimestamp = 1;
+        certificate.messageHash = digests[0];
+        AvsMirror.Answer[] memory answers = _answers(hex"00");
+        vm.expectPartialRevert(TableHistory.TableSuperseded.selector);
+        mirror.deliver(answers, 0, none, abi.encode(certificate));
+        certificate.referenceTimestamp = 2;
+        mirror.deliver(answers, 0, none, abi.encode(certificate));
+        _assertRuns(1, 0, 0);
     }
 
     function _mockVerifier() private {
