@@ -3,12 +3,14 @@
 //! Each round judges answers at the destination's newest block, and sends the first undelivered ones. A verdict becomes an outcome when
 //! its block is finalized. A reorg clears the verdicts, so the next round resends. Only the contract keeps a hook from running twice.
 
+mod proof;
+mod reverts;
 mod sender;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, SolEvent};
+use alloy_sol_types::{SolCall, SolEvent, SolType};
 use async_trait::async_trait;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::networks::Network;
@@ -18,14 +20,18 @@ use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_service::keys::password::Password;
 use eigenshift_service::keys::{self, KeyError};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, U256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, U256, keccak256};
 
+use self::proof::Form;
+use self::reverts::Reverts;
 use self::sender::{Sender, Turn};
 use crate::config::MirrorConfig;
 use crate::destination::{Answer, Certificate, Destination, Failure, Home, Outcome};
 
 /// A batch that needs more is split. It is below the cap of EIP-7825.
 const MAX_DELIVERY_GAS: u64 = 15_000_000;
+/// A batch that needs more is split. Geth's pool refuses transactions above 128 KiB.
+const MAX_CALLDATA_BYTES: usize = 120 * 1024;
 /// The most answers that one round reads, and so that one transaction has.
 const MAX_ROUND_ANSWERS: usize = 256;
 /// How far the relay searches back for the first snapshot after an answer's block.
@@ -49,7 +55,7 @@ mod abi {
 
         event DeliveryFailed(uint32 indexed index);
         function deliver(Answer[] answers, uint32 batchBlock, bytes32[] digests, bytes proof);
-        function isDelivered(uint32 index) returns (bool);
+        function deliveredHash(uint32 index) returns (bytes32);
         function home() returns (Home);
         function checker() returns (address);
 
@@ -58,6 +64,7 @@ mod abi {
         function verifier() returns (address);
         function avs() returns (address);
         function operatorSetId() returns (uint32);
+        function domainSeparator() returns (bytes32);
         function noteTable();
         function notedTableAt(uint32 blockNumber) returns (uint32);
         function latestReferenceTimestamp(OperatorSet set) returns (uint32);
@@ -88,8 +95,10 @@ pub(crate) struct Mirror {
     checker: Address,
     /// EigenLayer's verifier, and the operator set. `None` if the checker is a `RegistryCopy`.
     tables: Option<(Address, abi::OperatorSet)>,
+    form: Form,
     first_index: u32,
     sender: Sender,
+    reverts: Reverts,
     /// By index, with the number of the block at which each was reached. Those blocks are `judged_at` or its ancestors.
     verdicts: BTreeMap<u32, (u64, Outcome)>,
     judged_at: BlockRef,
@@ -116,10 +125,15 @@ impl Mirror {
         }
         let checker = read(&chain, address, abi::checkerCall {}, at).await?;
         let mut tables = None;
+        let mut form = Form::Registry;
         if try_call(&chain, checker, abi::snapshotAtCall { homeBlock: 0 }, at).await?.is_none() {
             let avs = read(&chain, checker, abi::avsCall {}, at).await?;
             let id = read(&chain, checker, abi::operatorSetIdCall {}, at).await?;
-            tables = Some((read(&chain, checker, abi::verifierCall {}, at).await?, abi::OperatorSet { avs, id }));
+            let verifier = read(&chain, checker, abi::verifierCall {}, at).await?;
+            // Only the verifier of ECDSA keys has an EIP-712 domain.
+            let domain = try_call(&chain, verifier, abi::domainSeparatorCall {}, at).await?;
+            form = if domain.is_some() { Form::EcdsaTable } else { Form::Bn254Table };
+            tables = Some((verifier, abi::OperatorSet { avs, id }));
         }
         let password = Password::Interactive {
             file: None,
@@ -135,8 +149,10 @@ impl Mirror {
             address,
             checker,
             tables,
+            form,
             first_index: found.firstIndex,
             sender: Sender::new(wallet, max_fee_per_gas),
+            reverts: Reverts::default(),
             verdicts: BTreeMap::new(),
             judged_at,
             next_note: Duration::ZERO,
@@ -173,7 +189,7 @@ impl Mirror {
 
         let Turn::Send(mined) = self.sender.turn(&self.chain, head.number, now).await? else { return Ok(outcomes) };
         if let Some(receipt) = mined {
-            self.record(&receipt)?;
+            self.record(&receipt, answers, now)?;
         }
         let request = match self.next_delivery(answers).await? {
             None if now >= self.next_note => {
@@ -183,6 +199,7 @@ impl Mirror {
             delivery => delivery,
         };
         if let Some(request) = request {
+            self.reverts.check(self.first_unjudged(answers), now)?;
             self.sender.send(&self.chain, &request, now).await?;
         }
         Ok(outcomes)
@@ -192,8 +209,19 @@ impl Mirror {
         self.verdicts.insert(index, (self.judged_at.number, outcome));
     }
 
-    /// A revert is an error, so that a backoff limits what repeated ones cost. Usually another relay was faster.
-    fn record(&mut self, receipt: &Receipt) -> Result<(), Error> {
+    /// Returns the index of the answer with which a delivery starts.
+    fn first_unjudged(&self, answers: &[Answer]) -> Option<u32> {
+        answers.iter().map(|answer| answer.index).find(|index| !self.verdicts.contains_key(index))
+    }
+
+    /// Fails for a revert. Usually another relay was faster.
+    fn record(&mut self, receipt: &Receipt, answers: &[Answer], now: Duration) -> Result<(), Error> {
+        if !receipt.success {
+            let first_index = self.first_unjudged(answers);
+            self.reverts.add(first_index, receipt.tx, now);
+            return Err(Error::TransactionFailed(receipt.tx));
+        }
+        self.reverts = Reverts::default();
         for log in &receipt.logs {
             if let [signature, index] = log.topics.as_slice()
                 && log.address == self.address
@@ -203,7 +231,7 @@ impl Mirror {
                 self.judge(U256::from_be_bytes(index.0).saturating_to(), Outcome::Refused(reason));
             }
         }
-        if receipt.success { Ok(()) } else { Err(Error::TransactionFailed(receipt.tx)) }
+        Ok(())
     }
 
     /// Judges answers until it finds some that the mirror would accept, and returns their transaction.
@@ -217,10 +245,14 @@ impl Mirror {
                 break;
             } else if index < self.first_index {
                 self.judge(index, Outcome::Refused("the question precedes the mirror's first index".to_owned()));
-            } else if read(&self.chain, self.address, abi::isDeliveredCall { index }, self.judged_at.hash).await? {
-                self.judge(index, Outcome::Delivered);
             } else {
-                group.push(answer);
+                let hash =
+                    read(&self.chain, self.address, abi::deliveredHashCall { index }, self.judged_at.hash).await?;
+                if hash.is_zero() {
+                    group.push(answer);
+                } else {
+                    self.judge(index, compare(&encode(answer), hash));
+                }
             }
         }
         while let Some(first) = group.first().copied() {
@@ -230,7 +262,7 @@ impl Mirror {
                     self.judge(first.index, Outcome::Refused(reason));
                     break;
                 }
-                // The cause may be the gas, or one of the answers.
+                // The cause may be the gas, the size, or one of the answers.
                 Err(_) => group.truncate(group.len() / 2),
             }
         }
@@ -244,12 +276,13 @@ impl Mirror {
             Some(Certificate::Single(proof)) => (first.question.createdBlock, Vec::new(), proof),
             Some(Certificate::Batch(batch)) => (batch.reference_block, batch.digests.clone(), &batch.proof),
         };
+        let proof = self.form.trim(proof);
         let answers = group.iter().copied().map(encode).collect();
         let mut call = abi::deliverCall { answers, batchBlock: block, digests, proof: Bytes::new() };
         let mut prefixes = vec![Vec::new()];
         let mut missing = None;
         if let Some(newest) = self.newest_table().await? {
-            if let Some(time) = table_time(proof).filter(|time| *time > newest) {
+            if let Some(time) = table_time(&proof).filter(|time| *time > newest) {
                 return Err(MirrorError::NoTable(time));
             }
         } else {
@@ -261,6 +294,9 @@ impl Mirror {
         for prefix in prefixes {
             call.proof = prefix.into_iter().chain(proof.iter().copied()).collect::<Vec<u8>>().into();
             let data = Bytes::from(call.abi_encode());
+            if data.len() > MAX_CALLDATA_BYTES {
+                return Ok(Err(format!("it is too large for a transaction: {} bytes with its proof", data.len())));
+            }
             match self.chain.call_with_gas(self.address, data.clone(), self.judged_at.hash, MAX_DELIVERY_GAS).await {
                 Ok(_) => return Ok(Ok(data)),
                 Err(Error::Reverted(data)) => reason = format!("the mirror refuses it: {}", explain(&data)),
@@ -305,10 +341,19 @@ impl Mirror {
     }
 }
 
-/// Returns the first field of either of EigenLayer's certificates. Whoever answered at home has chosen its offset.
+/// Returns the first field of either of EigenLayer's certificates.
 fn table_time(proof: &[u8]) -> Option<u32> {
     let offset: usize = U256::from_be_bytes(*proof.first_chunk::<32>()?).saturating_to();
     Some(U256::from_be_bytes(*proof.get(offset..)?.first_chunk::<32>()?).saturating_to())
+}
+
+/// Judges an answer whose index the mirror has used up, for the answer with the hash `delivered`.
+fn compare(answer: &abi::Answer, delivered: B256) -> Outcome {
+    if keccak256(<abi::Answer as SolType>::abi_encode(answer)) == delivered {
+        Outcome::Delivered
+    } else {
+        Outcome::Refused("the mirror has run another answer with this index".to_owned())
+    }
 }
 
 fn encode(answer: &Answer) -> abi::Answer {
@@ -329,5 +374,29 @@ impl Destination for Mirror {
     /// Without answers, it only notes a new operator table.
     async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure> {
         Ok(self.round(answers).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_answer_with_the_same_index_is_no_delivery() {
+        let question = abi::Question {
+            index: 5,
+            createdBlock: 0,
+            deadline: 0,
+            consumer: Address::ZERO,
+            callbackGas: 0,
+            request: Bytes::new(),
+        };
+        let mut answer = abi::Answer { question, response: Bytes::new() };
+        // Solidity's `abi.encode(answer)`.
+        let words: [u64; 11] = [32, 64, 288, 5, 0, 0, 0, 0, 192, 0, 0];
+        let delivered = keccak256(words.map(|word| U256::from(word).to_be_bytes::<32>()).concat());
+        assert_eq!(compare(&answer, delivered), Outcome::Delivered);
+        answer.question.createdBlock = 1;
+        assert!(matches!(compare(&answer, delivered), Outcome::Refused(_)));
     }
 }

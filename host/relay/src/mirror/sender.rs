@@ -13,7 +13,7 @@ pub(super) struct Sender {
     wallet: Wallet,
     /// In wei.
     max_fee_per_gas: u128,
-    /// Ends when the account's nonce is no longer its own.
+    /// Ends when the account's nonce is no longer its own, or when the endpoint refuses it.
     pending: Option<Pending>,
 }
 
@@ -39,14 +39,14 @@ impl Sender {
     }
 
     pub(super) async fn turn(&mut self, chain: &dyn Chain, head: u64, now: Duration) -> Result<Turn, Error> {
-        let Some(pending) = &mut self.pending else { return Ok(Turn::Send(None)) };
+        let Some(pending) = &self.pending else { return Ok(Turn::Send(None)) };
         if chain.transaction_count(self.wallet.address()).await? == pending.newest.nonce {
             if now.saturating_sub(pending.signed_at) >= REPRICE_INTERVAL {
                 return Ok(Turn::Send(None));
             }
             if !pending.is_broadcast {
-                chain.send(&pending.newest).await?;
-                pending.is_broadcast = true;
+                let sent = chain.send(&pending.newest).await;
+                self.note_broadcast(sent, None)?;
             }
             return Ok(Turn::Wait);
         }
@@ -80,7 +80,8 @@ impl Sender {
                 let price = chain.gas_price().await?;
                 let is_outbid = offer.zip(price).is_some_and(|(offer, price)| price.total() > offer.max);
                 if pending.hashes.len() > MAX_BLIND_REPLACEMENTS && !is_outbid {
-                    chain.send(&pending.newest).await?;
+                    let sent = chain.send(&pending.newest).await;
+                    self.note_broadcast(sent, None)?;
                     return Err(Error::Timeout { what: "mining a transaction" });
                 }
                 bid.floor = offer.map(|offer| offer.bumped(1));
@@ -90,9 +91,53 @@ impl Sender {
         let newest = chain.prepare_bid(&self.wallet, request, nonce, bid).await?;
         hashes.push(newest.hash);
         // Recorded first, because a failed broadcast may have reached the pool.
-        let pending = self.pending.insert(Pending { newest, hashes, signed_at: now, is_broadcast: false });
-        chain.send(&pending.newest).await?;
-        pending.is_broadcast = true;
-        Ok(())
+        let pending = Pending { newest: newest.clone(), hashes, signed_at: now, is_broadcast: false };
+        let replaced = self.pending.replace(pending);
+        let sent = chain.send(&newest).await;
+        self.note_broadcast(sent, replaced)
+    }
+
+    /// A refused transaction is not in the pool, so the one that it should have `replaced` is still the one in flight.
+    fn note_broadcast(&mut self, sent: Result<(), Error>, replaced: Option<Pending>) -> Result<(), Error> {
+        if matches!(sent, Err(Error::Refused { .. })) {
+            self.pending = replaced;
+        } else if let Some(pending) = &mut self.pending {
+            pending.is_broadcast |= sent.is_ok();
+        }
+        sent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::{Address, Bytes, U256};
+
+    use super::*;
+
+    fn pending(nonce: u64) -> Pending {
+        let newest = SignedTransaction {
+            hash: B256::ZERO,
+            from: Address::ZERO,
+            nonce,
+            raw: Bytes::new(),
+            calldata_hash: B256::ZERO,
+            value: U256::ZERO,
+            max_fee: U256::ZERO,
+        };
+        Pending { newest, hashes: Vec::new(), signed_at: Duration::ZERO, is_broadcast: false }
+    }
+
+    #[test]
+    fn only_a_definite_refusal_drops_a_transaction() {
+        let refused = Error::Refused { code: -32000, message: "oversized data".to_owned() };
+        let unknown = Error::Timeout { what: "a request" };
+        for (error, replaced, kept) in
+            [(refused.clone(), None, None), (refused, Some(pending(1)), Some(1)), (unknown, None, Some(2))]
+        {
+            let mut sender = Sender::new(Wallet::from_bytes(&[1; 32]).unwrap(), 1);
+            sender.pending = Some(pending(2));
+            assert!(sender.note_broadcast(Err(error), replaced).is_err());
+            assert_eq!(sender.pending.map(|pending| pending.newest.nonce), kept);
+        }
     }
 }
