@@ -9,15 +9,21 @@ use eigenshift_chain::{Error, LogQuery};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
 
+use crate::cursor::Undelivered;
 use crate::destination::{Answer, Batch, Certificate, Home, Position};
 use crate::error::RelayError;
 
-/// The bound of one read, of the cached questions, and of the answers in the queue. A single block may exceed it.
+/// The bound of one read, and of the cached questions. A single block may exceed it.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_READ_BLOCKS: u64 = 2_000;
 const NEW_CHAIN_BLOCKS: u64 = 128;
-const MAX_QUEUED: usize = 256;
 const MAX_LOCATIONS: usize = 16_384;
+/// A webhook takes one answer at a time.
+pub(crate) const WEBHOOK_QUEUE_BYTES: usize = 1 << 20;
+/// A mirror's answers stay in the queue until its chain has finalized them.
+pub(crate) const MIRROR_QUEUE_BYTES: usize = 16 << 20;
+/// What a queued answer takes besides its byte strings: its struct, spare capacity, and a mirror's verdict.
+const ANSWER_BYTES: usize = 512;
 
 const ALL_EVENTS: [B256; 4] =
     [Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH, Certified::SIGNATURE_HASH, BatchCertified::SIGNATURE_HASH];
@@ -37,10 +43,34 @@ struct Found {
     certificate: Option<Certificate>,
 }
 
+/// The memory of consecutive answers.
+#[derive(Default)]
+struct Usage {
+    bytes: usize,
+    /// The last batch that was counted. Its answers share it.
+    batch: Option<Arc<Batch>>,
+}
+
+impl Usage {
+    fn count(&mut self, answer: &Answer) {
+        self.bytes += ANSWER_BYTES + answer.question.request.len() + answer.response.len();
+        match &answer.certificate {
+            Some(Certificate::Single(proof)) => self.bytes += proof.len(),
+            Some(Certificate::Batch(batch)) if !self.batch.as_ref().is_some_and(|last| Arc::ptr_eq(last, batch)) => {
+                self.bytes += batch.proof.len() + size_of_val(batch.digests.as_slice());
+                self.batch = Some(Arc::clone(batch));
+            }
+            _ => {}
+        }
+    }
+}
+
 /// Invariant: `queue`, then `found`, hold every unfinished answer before `unread`.
 pub(crate) struct Answers {
     home: Home,
     pub queue: Vec<Answer>,
+    /// The last answer in the queue may exceed it.
+    max_queue_bytes: usize,
     found: VecDeque<Found>,
     unread: Position,
     /// The blocks in the next read. It shrinks when they have too many events.
@@ -85,10 +115,11 @@ fn answers_in(logs: &[EventLog]) -> Result<Vec<Found>, Error> {
 }
 
 impl Answers {
-    pub(crate) const fn new(home: Home, from: Position) -> Self {
+    pub(crate) const fn new(home: Home, from: Position, max_queue_bytes: usize) -> Self {
         Self {
             home,
             queue: Vec::new(),
+            max_queue_bytes,
             found: VecDeque::new(),
             unread: from,
             span: MAX_READ_BLOCKS,
@@ -100,6 +131,29 @@ impl Answers {
     /// Returns the position before which every answer has left the queue, if none is left.
     pub(crate) fn finished(&self) -> Option<Position> {
         (self.queue.is_empty() && self.found.is_empty()).then_some(self.unread)
+    }
+
+    /// Includes the answers whose questions have not been found.
+    fn unfinished(&self) -> impl Iterator<Item = Undelivered> {
+        let found = self.found.iter().map(|found| Undelivered {
+            index: found.index,
+            transaction: found.transaction,
+            position: found.position,
+        });
+        self.queue.iter().map(Undelivered::of).chain(found)
+    }
+
+    pub(crate) fn first(&self) -> Option<Undelivered> {
+        self.unfinished().next()
+    }
+
+    /// Removes the first `count` unfinished answers, and returns them.
+    pub(crate) fn remove(&mut self, count: usize) -> Vec<Undelivered> {
+        let removed: Vec<Undelivered> = self.unfinished().take(count).collect();
+        let queued = removed.len().min(self.queue.len());
+        self.queue.drain(..queued);
+        self.found.drain(..removed.len() - queued);
+        removed
     }
 
     /// Reads at most one range of new blocks, and extends the queue. Returns whether more blocks are ready to be read.
@@ -118,19 +172,18 @@ impl Answers {
             self.found.extend(answers_in(&logs)?.into_iter().filter(|answer| answer.position >= unread));
             self.unread = Position { block: to.saturating_add(1), log: 0 };
         }
-        while !self.is_full() {
+        let mut usage = Usage::default();
+        self.queue.iter().for_each(|answer| usage.count(answer));
+        while usage.bytes < self.max_queue_bytes {
             let Some((index, block)) = self.found.front().map(|next| (next.index, next.block.number)) else { break };
             let question = self.question(index, block, finalized).await?;
             if let Some(Found { index, response, transaction, block, position, certificate }) = self.found.pop_front() {
-                self.queue.push(Answer { index, question, response, transaction, block, position, certificate });
+                let answer = Answer { index, question, response, transaction, block, position, certificate };
+                usage.count(&answer);
+                self.queue.push(answer);
             }
         }
         Ok(self.unread.block <= finalized.number)
-    }
-
-    fn is_full(&self) -> bool {
-        let bytes = self.queue.iter().map(|answer| answer.question.request.len() + answer.response.len());
-        self.queue.len() >= MAX_QUEUED || bytes.sum::<usize>() >= MAX_BYTES
     }
 
     /// Searches backwards, at most through the contract's response window: indices rise with the blocks. `Certified` is no help here,
@@ -223,6 +276,52 @@ mod tests {
     fn answer(tx: u8, index: u32, proof: &'static [u8]) -> Vec<EventLog> {
         let certified = Certified { index, createdBlock: 1, proof: Bytes::from_static(proof) };
         vec![log(tx, &Answered { index, response: Bytes::new() }), log(tx, &certified)]
+    }
+
+    /// Returns how many such answers a mirror's queue takes.
+    fn capacity(request_bytes: usize, certificate: impl Fn() -> Certificate) -> usize {
+        let mut answer = Answer {
+            index: 0,
+            question: Question {
+                index: 0,
+                createdBlock: 0,
+                deadline: 0,
+                consumer: Address::ZERO,
+                callbackGas: 0,
+                request: vec![0_u8; request_bytes].into(),
+            },
+            response: vec![0_u8; 32].into(),
+            transaction: B256::ZERO,
+            block: BlockRef::default(),
+            position: Position::default(),
+            certificate: None,
+        };
+        let mut usage = Usage::default();
+        let mut count = 0;
+        while usage.bytes < MIRROR_QUEUE_BYTES {
+            answer.certificate = Some(certificate());
+            usage.count(&answer);
+            count += 1;
+        }
+        count
+    }
+
+    #[test]
+    fn proofs_and_digests_count_toward_the_queue_and_a_batch_counts_once() {
+        let padded = Bytes::from(vec![0_u8; MIRROR_QUEUE_BYTES / 16]);
+        assert_eq!(capacity(0, || Certificate::Single(padded.clone())), 16);
+        let digests = vec![B256::ZERO; padded.len() / 32];
+        let batch = Batch { reference_block: 1, digests, proof: padded };
+        assert_eq!(capacity(0, || Certificate::Batch(Arc::new(batch.clone()))), 8);
+        let shared = Arc::new(batch);
+        assert!(capacity(0, || Certificate::Batch(Arc::clone(&shared))) > 10_000);
+    }
+
+    #[test]
+    fn a_mirror_queues_thousands_of_ordinary_answers_or_hundreds_of_large_ones() {
+        let proof = Bytes::from(vec![0_u8; 1024]);
+        assert!(capacity(32, || Certificate::Single(proof.clone())) > 10_000);
+        assert!(capacity(60 << 10, || Certificate::Single(proof.clone())) > 260);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use eigenshift_service::join::one_line;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::answers::Answers;
+use crate::answers::{Answers, MIRROR_QUEUE_BYTES, WEBHOOK_QUEUE_BYTES};
 use crate::config::{MirrorConfig, WebhookConfig};
-use crate::cursor::{Cursor, Store, Undelivered, disk_error};
+use crate::cursor::{Cursor, Store, disk_error};
 use crate::destination::{Destination, Failure, Home, Outcome};
 use crate::error::RelayError;
 use crate::metrics::Figures;
@@ -63,8 +63,12 @@ impl Follower {
     /// `cursor` is what `store` holds. `pool` has one thread, so that writes keep their order.
     pub(crate) fn new(home: Home, plan: Plan, types: Arc<dyn Types>, store: Store, pool: Pool, cursor: Cursor) -> Self {
         let now = home.env.clock.monotonic();
+        let max_queue_bytes = match &plan {
+            Plan::Webhook(_) => WEBHOOK_QUEUE_BYTES,
+            Plan::Mirror(_) => MIRROR_QUEUE_BYTES,
+        };
         let follower = Self {
-            answers: Answers::new(home.clone(), cursor.next),
+            answers: Answers::new(home.clone(), cursor.next, max_queue_bytes),
             home,
             plan,
             types,
@@ -113,8 +117,8 @@ impl Follower {
             if let Some(finished) = self.answers.finished() {
                 self.cursor.next = self.cursor.next.max(finished);
             }
-            if let Some(next) = self.answers.queue.first().filter(|_| !is_advancing && self.cursor.waiting.is_none()) {
-                self.cursor.waiting = Some(Undelivered::of(next));
+            if let Some(next) = self.answers.first().filter(|_| !is_advancing && self.cursor.waiting.is_none()) {
+                self.cursor.waiting = Some(next);
                 self.waiting_since = now;
             }
             self.publish();
@@ -129,24 +133,25 @@ impl Follower {
     }
 
     async fn step(&mut self, is_advancing: bool) -> Result<Step, RelayError> {
-        let mut has_more_blocks = false;
-        if !is_advancing || self.answers.queue.is_empty() {
-            match self.answers.fill().await {
-                Ok(has_more) => has_more_blocks = has_more,
-                Err(error) if self.answers.queue.is_empty() => return Ok(Step::Failed(error.into(), READ_BACKOFF)),
-                // The answers in the queue do not depend on it, and it fails again once they are gone.
-                Err(error) => tracing::debug!("cannot read newer answers: {error}"),
-            }
-        }
-        if !self.answers.queue.is_empty()
-            && let Some(position) = self.cursor.waiting.as_ref().map(|waiting| waiting.position)
-            && self.is_skipped().await?
-        {
-            self.pass(vec![Outcome::Refused("skipped with `eigenshift relay skip`".to_owned())]);
-            self.save().await?;
-            self.on_disk(move |store| store.remove_skip(position)).await?;
+        // The search for a missing question can be long, so it is not repeated for a skipped answer.
+        if self.skip().await? {
             return Ok(Step::Advanced);
         }
+        let needs_fill = !is_advancing || self.answers.queue.is_empty();
+        let filled = if needs_fill { self.answers.fill().await } else { Ok(false) };
+        // After a restart, only `fill` finds the waiting answer.
+        if self.skip().await? {
+            return Ok(Step::Advanced);
+        }
+        let has_more_blocks = match filled {
+            Ok(has_more) => has_more,
+            Err(error) if self.answers.queue.is_empty() => return Ok(Step::Failed(error.into(), READ_BACKOFF)),
+            // The answers in the queue do not depend on it, and it fails again once they are gone.
+            Err(error) => {
+                tracing::debug!("cannot read newer answers: {error}");
+                false
+            }
+        };
         let destination = match self.destination.take() {
             Some(destination) => destination,
             None => match open(&self.plan, &self.home, self.types.as_ref()).await {
@@ -168,21 +173,32 @@ impl Follower {
     }
 
     fn pass(&mut self, outcomes: Vec<Outcome>) {
-        let count = outcomes.len().min(self.answers.queue.len());
-        for (answer, mut outcome) in self.answers.queue.drain(..count).zip(outcomes) {
+        for (answer, mut outcome) in self.answers.remove(outcomes.len()).into_iter().zip(outcomes) {
             if let Outcome::Refused(why) = &mut outcome {
                 *why = printable(why);
                 tracing::warn!(index = answer.index, tx = %answer.transaction, "giving up an answer: {why}");
             } else {
                 tracing::debug!(index = answer.index, "delivered");
             }
-            self.cursor.pass(Undelivered::of(&answer), outcome);
+            self.cursor.pass(answer, outcome);
         }
     }
 
-    /// Whether the user has asked to skip the first answer in the queue.
+    /// Gives up the waiting answer if the user has asked for that. Returns whether it did.
+    async fn skip(&mut self) -> Result<bool, RelayError> {
+        let Some(position) = self.cursor.waiting.as_ref().map(|waiting| waiting.position) else { return Ok(false) };
+        if !self.is_skipped().await? {
+            return Ok(false);
+        }
+        self.pass(vec![Outcome::Refused("skipped with `eigenshift relay skip`".to_owned())]);
+        self.save().await?;
+        self.on_disk(move |store| store.remove_skip(position)).await?;
+        Ok(true)
+    }
+
+    /// Whether the user has asked to skip the first unfinished answer.
     async fn is_skipped(&mut self) -> Result<bool, RelayError> {
-        let Some(position) = self.answers.queue.first().map(|answer| answer.position) else { return Ok(false) };
+        let Some(position) = self.answers.first().map(|answer| answer.position) else { return Ok(false) };
         self.on_disk(move |store| store.has_skip(position)).await
     }
 

@@ -1,10 +1,11 @@
 //! `eigenshift relay` against a contract on anvil. The test sends the answers, and the npm package `standardwebhooks` receives them.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::mpsc;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
@@ -289,6 +290,69 @@ async fn feature_verified_webhooks_equal_the_finalized_logs_after_faults() {
     assert!(world.finish("first", "run").refused().contains("relay-cursor-foreign"));
     world.write("first/shop.cursor", "{}");
     assert!(world.finish("first", "run").refused().contains("relay-cursor-damaged"));
+}
+
+/// Starts a receiver that replies 413 to each full body. Returns its port, and the id and body of each request.
+fn strict_receiver() -> (u16, mpsc::Receiver<(String, Value)>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let (sender, requests) = mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = BufReader::new(stream.unwrap());
+            let head: Vec<String> =
+                (&mut stream).lines().map(|line| line.unwrap()).take_while(|line| !line.is_empty()).collect();
+            let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)).unwrap().to_owned();
+            let mut bytes = vec![0_u8; header("content-length: ").parse::<usize>().unwrap()];
+            stream.read_exact(&mut bytes).unwrap();
+            let body: Value = serde_json::from_slice(&bytes).unwrap();
+            let status = if body["omitted"].is_null() { "413 Content Too Large" } else { "200 OK" };
+            sender.send((header("webhook-id: "), body)).unwrap();
+            let reply = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+            stream.get_mut().write_all(reply.as_bytes()).unwrap();
+        }
+    });
+    (port, requests)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs npm"]
+async fn feature_neither_a_size_limit_nor_a_missing_question_blocks_a_webhook() {
+    let mut world = World::start().await;
+    let (port, requests) = strict_receiver();
+    world.port = port;
+    let questions = world.ask(2).await;
+    world.answer(&questions[0]).await;
+    // For one transaction, the contract only logs `Answered(99, "")`. No log has that question.
+    let node = &world.testbed.chain_node;
+    let code = node.rpc("eth_getCode", json!([world.contract, "latest"])).unwrap();
+    let logger = format!("0x602060005260637f{:x}60406000a200", Answered::SIGNATURE_HASH);
+    node.rpc("anvil_setCode", json!([world.contract, logger])).unwrap();
+    node.mine();
+    world.send(vec![Vec::new()]).await;
+    node.rpc("anvil_setCode", json!([world.contract, code])).unwrap();
+    node.mine();
+    world.answer(&questions[1]).await;
+    world.finalize();
+
+    world.configure("relay", "squares.toml", "from-block = 0", &["shop"]);
+    let _relay = world.run("relay");
+    let status = world.until_status("relay", "relay-no-question").await;
+    assert!(status.contains("shop: 1 delivered") && status.contains("waiting   answer 99"), "{status}");
+    assert!(world.finish("relay", "skip shop").success().contains("answer 99"));
+    let status = world.until_status("relay", "shop: 2 delivered, 1 given up").await;
+    assert!(status.contains("given up  answer 99"), "{status}");
+
+    let requests: Vec<(String, Value)> = requests.try_iter().collect();
+    assert_eq!(requests.len(), 4);
+    for pair in requests.chunks(2) {
+        assert_eq!(pair[0].0, pair[1].0);
+        let mut expected = pair[0].1.as_object().unwrap().clone();
+        let omitted = ["request", "request_hex", "response", "response_hex", "certificate"];
+        omitted.iter().for_each(|name| assert!(expected.remove(*name).is_some(), "{name}"));
+        expected.insert("omitted".to_owned(), json!(omitted));
+        assert_eq!(pair[1].1, Value::Object(expected));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,8 +12,8 @@ use eigenshift_chain::calls::try_call;
 use eigenshift_config::url::Scheme;
 use eigenshift_env::http::{Client, Tls};
 use eigenshift_types::B256;
-use http::Request;
 use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::{Request, StatusCode};
 use serde_json::{Value, json};
 
 pub(crate) use self::secret::Secret;
@@ -24,6 +24,10 @@ use crate::error::RelayError;
 /// The lower end of what Standard Webhooks recommends.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_REPLY_BYTES: usize = 1 << 20;
+/// A receiver that refuses a larger body may close the connection before the relay has read its 413.
+const LARGE_BODY_BYTES: usize = 64 << 10;
+/// The fields that the short form lacks: others choose their sizes.
+const OMITTED: [&str; 5] = ["request", "request_hex", "response", "response_hex", "certificate"];
 
 sol! {
     function avsSchemaHash() returns (bytes32);
@@ -92,6 +96,49 @@ impl Webhook {
             "certificate": certificate,
         })
     }
+
+    /// Returns `None` if the receiver accepts the body.
+    async fn post(&self, id: &str, body: String) -> Result<Option<Rejection>, Failure> {
+        let timestamp = self.home.env.clock.unix_ms() / 1000;
+        let is_large = body.len() > LARGE_BODY_BYTES;
+        let request = Request::post(self.url.clone())
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, "eigenshift-relay")
+            .header("webhook-signature", self.secret.sign(id, timestamp, &body))
+            .header("webhook-id", id)
+            .header("webhook-timestamp", timestamp)
+            .body(body.into())?;
+        let mut is_too_large = false;
+        let why = match self.home.env.timeout(REPLY_TIMEOUT, self.client.send(request, MAX_REPLY_BYTES)).await {
+            Some(Ok(reply)) if reply.status().is_success() => return Ok(None),
+            Some(Ok(reply)) if reply.status().is_redirection() => "redirects, and the relay does not follow".to_owned(),
+            Some(Ok(reply)) => {
+                is_too_large = reply.status() == StatusCode::PAYLOAD_TOO_LARGE;
+                format!("replied with status {}", reply.status().as_u16())
+            }
+            Some(Err(error)) => {
+                is_too_large = is_large;
+                // Some services put the token into the host name.
+                format!("failed ({})", error.to_string().replace(self.url.host().unwrap_or("..."), "..."))
+            }
+            None => format!("did not reply within {} s", REPLY_TIMEOUT.as_secs()),
+        };
+        Ok(Some(Rejection { why, is_too_large }))
+    }
+}
+
+struct Rejection {
+    why: String,
+    /// Whether the short form may help.
+    is_too_large: bool,
+}
+
+fn shorten(mut body: Value) -> Value {
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|name, _| !OMITTED.contains(&name.as_str()));
+        fields.insert("omitted".to_owned(), json!(OMITTED));
+    }
+    body
 }
 
 #[async_trait]
@@ -100,25 +147,15 @@ impl Destination for Webhook {
     async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure> {
         let Some(answer) = answers.first() else { return Ok(Vec::new()) };
         let id = format!("{}_{:#x}_{}", self.home.chain.chain_id(), self.home.contract, answer.index);
-        let timestamp = self.home.env.clock.unix_ms() / 1000;
-        let body = self.body(answer).to_string();
-        let request = Request::post(self.url.clone())
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, "eigenshift-relay")
-            .header("webhook-signature", self.secret.sign(&id, timestamp, &body))
-            .header("webhook-id", id)
-            .header("webhook-timestamp", timestamp)
-            .body(body.into())?;
-        let why = match self.home.env.timeout(REPLY_TIMEOUT, self.client.send(request, MAX_REPLY_BYTES)).await {
-            Some(Ok(reply)) if reply.status().is_success() => return Ok(vec![Outcome::Delivered]),
-            Some(Ok(reply)) if reply.status().is_redirection() => "redirects, and the relay does not follow".to_owned(),
-            Some(Ok(reply)) => format!("replied with status {}", reply.status().as_u16()),
-            // Some services put the token into the host name.
-            Some(Err(error)) => {
-                format!("failed ({})", error.to_string().replace(self.url.host().unwrap_or("..."), "..."))
-            }
-            None => format!("did not reply within {} s", REPLY_TIMEOUT.as_secs()),
-        };
-        Err(RelayError::Receiver(why).into())
+        let body = self.body(answer);
+        let mut rejection = self.post(&id, body.to_string()).await?;
+        if rejection.as_ref().is_some_and(|rejection| rejection.is_too_large) {
+            tracing::info!(index = answer.index, "the receiver has not taken the full body: posting the short form");
+            rejection = self.post(&id, shorten(body).to_string()).await?;
+        }
+        match rejection {
+            None => Ok(vec![Outcome::Delivered]),
+            Some(rejection) => Err(RelayError::Receiver(rejection.why).into()),
+        }
     }
 }
