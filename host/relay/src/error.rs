@@ -37,7 +37,10 @@ pub enum RelayError {
     #[error("there is no contract on AvsBase at {0}: check `descriptor` and `rpc`")]
     NoBase(Address),
     /// The endpoint returned an answer, but not the event that asked its question.
-    #[error("the endpoint lacks the event of question {0}: put one that keeps old logs first in `rpc`")]
+    #[error(
+        "the endpoint lacks the event of question {0}: put one that keeps old logs first in `rpc`, or give up the answer with \
+         `eigenshift relay skip`"
+    )]
     NoQuestion(u32),
     /// Neither an artifact nor a member has types that match the contract's `avsSchemaHash`.
     #[error(

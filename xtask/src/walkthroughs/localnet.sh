@@ -64,8 +64,12 @@ check_launch_file() {
     cp eigenshift/plugins/target/components/squares-avs.avs.toml avs.toml
     mkdir -p out/MyAvs.sol
     cp eigenshift/testing/support/contracts/out/PaidSquares.json out/MyAvs.sol/MyAvs.json
-    awk '/^```toml/ { inside = 1; next } inside && /^```/ { exit } inside' eigenshift/docs/teams/launch.md |
-        sed "s/^registry-kind = .*/registry-kind = \"$1\"/" > launch.toml
+    echo 'artifact = "out/MyAvs.sol/MyAvs.json"' > contract.toml
+    local account=0x2222222222222222222222222222222222222222
+    eigenshift team init --network base --id my-avs --owner $account --publisher $account --operator $account --slasher none \
+        --channel oci://registry.example.org/team/my-avs:stable --metadata-url https://example.org/my-avs.json \
+        --strategy 0x93c4b944D05dfe6df7645A86cd2206016c51564D
+    sed -i "s/^registry-kind = .*/registry-kind = \"$1\"/" launch.toml
     echo 'checker = "0x1111111111111111111111111111111111111111"' > launch.lock
     sha256sum launch.toml launch.lock > before
 

@@ -41,7 +41,7 @@ contract PriceMirrorTest is AvsTest {
         AvsMirror.Answer[] memory answers = new AvsMirror.Answer[](1);
         answers[0] = AvsMirror.Answer(questionOf(prices, index), abi.encode(Prices.Response(price, 1)));
         bytes32 digest = prices.digest(answers[0].question, answers[0].response);
-        // The mirror names the block `GRACE_BLOCKS` ago, or 0 on a younger chain.
-        mirror.deliver(answers, 0, new bytes32[](0), certify(digest, 0, 67));
+        // The mirror names the block `GRACE_BLOCKS` ago, but none before its deployment, which is block 1.
+        mirror.deliver(answers, 0, new bytes32[](0), certify(digest, 1, 67));
     }
 }
