@@ -179,7 +179,7 @@ async fn an_interrupted_question_is_paid_once_and_gets_its_answer_from_the_chain
     assert_eq!(world.ask(&format!("--tx {tx}")).success(), "square 144\n");
     assert_eq!(world.sent().await, 1);
 
-    // The answer was printed, so the same command would ask anew.
+    // The answer was printed, so the same command would ask again.
     world.refuses("12 --key user.key", "not-confirmed");
     let cache = folder.path().join("cache");
     std::fs::remove_dir_all(&cache).unwrap();
