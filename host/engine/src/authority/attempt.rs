@@ -105,6 +105,7 @@ impl Authority {
             return Err(NoResponse::later(GuardError::Recovering));
         }
         let rules = self.follow(&candidate.claims).await?;
+        self.pin_cluster(&candidate.claims, || cluster.credentials()).await?;
         let question = candidate.question();
         let (mut stored, mut other_blocks) = self.read_guard(question, cluster).await.map_err(NoResponse::never)?;
         other_blocks.retain(|block| Some(*block) != question.task.event_block);
@@ -227,7 +228,7 @@ impl Attempt<'_> {
         let stakes = Box::pin(authority.check_signer(candidate, key, cluster));
         let mut set = None;
         if is_new {
-            origin.check_cron_block().await?;
+            origin.check_slot_block().await?;
             let (own, origin) = try_join(stakes, origin.check().map(Ok)).await?;
             origin?;
             set = Some(own);

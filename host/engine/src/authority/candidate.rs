@@ -29,8 +29,10 @@ pub(crate) struct Claims {
     pub scheme: Scheme,
     /// The plugin's own limit applies too.
     pub keys_per_task: usize,
-    /// A larger lag admits older blocks for slots and requests. It is at most what an honest ledger accepts.
+    /// A larger lag admits older blocks for slots and requests. The pinned terms limit it.
     pub reference_lag: u64,
+    /// It counts if it is later than the pinned one.
+    pub start_block: u64,
     /// The voters' time in Unix milliseconds, unless their clocks disagree. See [`Authority::time`](super::Authority::time).
     pub time: Option<u64>,
 }
@@ -72,12 +74,18 @@ impl Candidate {
         sim.log_as(0, &sim.create(0, true));
         let task = &sim.state().tasks[&0];
         let claims = Claims {
-            terms: Terms { quorums: task.spec.quorums.clone(), confirmations: Some(0), ledger_version: 6 },
+            terms: Terms {
+                quorums: task.spec.quorums.clone(),
+                confirmations: Some(0),
+                ledger_version: 6,
+                max_reference_lag: 64,
+            },
             is_member: true,
             registry: eigenshift_types::Address::ZERO.into(),
             scheme: Scheme::default(),
             keys_per_task: 1,
             reference_lag: 1,
+            start_block: 0,
             time: None,
         };
         Self {
@@ -116,7 +124,7 @@ pub(crate) trait Cluster: Sync {
     /// The bundles under which a later attempt's observations may have been made, the likeliest first.
     fn observing_bundles(&self) -> Vec<B256>;
 
-    /// The members' signed joins.
+    /// The members' signed joins. Only those with a pinned key count.
     fn credentials(&self) -> BTreeMap<NodeId, Credential>;
 
     /// How long a read or write of the signing guard may wait for others. `None` unless the cluster is under load.

@@ -92,7 +92,7 @@ impl Authority {
         let schedule = inquiry.logic.source().and_then(|source| schedule_of(source, &query.trigger));
         let is_block_slot = schedule.is_some_and(|(schedule, _)| counts_blocks(&schedule));
         if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot && !is_later_attempt {
-            self.check_age(query.reference_block.number, inquiry.logic(), claims.reference_lag).await?;
+            self.check_age(query.reference_block.number, inquiry.logic(), self.reference_lag(claims)).await?;
         }
         Ok(inquiry)
     }

@@ -8,7 +8,7 @@
 //! # Layout
 //! - [`candidate`]: everything that enters from the ledger or the cluster. [`refusal`]: why it is not accepted.
 //! - [`terms`]: the settings that only the contract or the operator can weaken. [`pins`]: stores them. [`contract`]: the contract's.
-//! - [`trust`]: whose plugin versions the operator runs.
+//! - [`trust`]: whose plugin versions the operator runs. `joins`: whose node keys count, and from which block on.
 //! - [`stakes`], [`origin`], `slots`, [`observations`]: the checks of a task's block and operators, of its trigger, and of its observers.
 //! - [`attempt`]: turns a candidate into a warrant, or repeats the locked answer. [`warrant`]: calls the plugin, and signs.
 //! - [`inquiry`]: admits `observe` and dry runs. [`batch`]: signs batches. [`keys`]: the key, and the retired ones.
@@ -22,6 +22,7 @@ pub(crate) mod candidate;
 pub(crate) mod certificates;
 pub(crate) mod contract;
 pub(crate) mod inquiry;
+mod joins;
 pub(crate) mod keys;
 pub(crate) mod observations;
 pub(crate) mod origin;
@@ -40,7 +41,7 @@ use eigenshift_bls::Scheme;
 use eigenshift_chain::Chain;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Rules;
-use eigenshift_types::{Address, B256, Registry, Service, SigningDomain, TaskSpec};
+use eigenshift_types::{Address, B256, NodePublicKey, Registry, Service, SigningDomain, TaskSpec};
 use parking_lot::Mutex;
 
 use self::attempt::GuardRead;
@@ -49,6 +50,7 @@ use self::keys::SigningKeys;
 use self::origin::OriginMemory;
 use self::pins::{Pins, TermsError};
 use self::refusal::NoResponse;
+use self::terms::FREE_REFERENCE_LAG;
 use self::trust::Trust;
 use crate::Identity;
 use crate::chain::delegations::Delegations;
@@ -65,6 +67,7 @@ use crate::util::coalescer::Coalescer;
 const MAX_HEAD_AGE_MS: u64 = 30_000;
 const MAX_CHECKED_TASKS: usize = 8192;
 const MAX_ACCEPTED_OBSERVATIONS: usize = 4096;
+const MAX_REPLACED_KEYS: usize = 1024;
 
 /// The operator's configuration, and this node's own sources of truth.
 pub(crate) struct Sources {
@@ -99,6 +102,8 @@ pub(crate) struct Authority {
     /// Digests of the observations that were found valid. Revoking a signer does not undo that, because the operators that have signed can
     /// sign no other answer.
     accepted_observations: Cache<B256, (), MAX_ACCEPTED_OBSERVATIONS>,
+    /// When a later join replaced an operator's node key (monotonic).
+    replaced_keys: Cache<(Address, NodePublicKey), Duration, MAX_REPLACED_KEYS>,
     guard_reads: Coalescer<(), Question, GuardRead>,
 }
 
@@ -113,6 +118,7 @@ impl Authority {
             origins: OriginMemory::default(),
             checked_tasks: Cache::default(),
             accepted_observations: Cache::default(),
+            replaced_keys: Cache::default(),
         }
     }
 
@@ -147,6 +153,12 @@ impl Authority {
     pub fn rules(&self, claims: &Claims) -> Rules {
         let pinned = self.pins.terms().map_or(0, |terms| terms.ledger_version);
         Rules::of(pinned.max(claims.terms.ledger_version))
+    }
+
+    /// The claimed reference lag, as far as the pinned terms allow it.
+    fn reference_lag(&self, claims: &Claims) -> u64 {
+        let pinned = self.pins.terms().map_or(FREE_REFERENCE_LAG, |terms| terms.max_reference_lag);
+        pinned.min(claims.reference_lag)
     }
 
     fn logic(&self, bundle: B256) -> Result<Arc<dyn Callbacks>, NoResponse> {

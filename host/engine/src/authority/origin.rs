@@ -247,6 +247,9 @@ impl Origin<'_> {
     }
 
     async fn check_event(&self) -> Result<(), NoResponse> {
+        if self.block.number < self.authority.start_block(self.claims) {
+            return Err(NoResponse::invalid("the task's event is older than the cluster's start block"));
+        }
         // A reorg can give an unconfirmed event's index to another question, for which the signature would also be valid.
         if self.task.is_some() {
             if !self.is_deep_enough(self.claims.terms.confirmations).await? {
@@ -285,6 +288,9 @@ impl Origin<'_> {
         }
         if new.index.is_none() && task.has_recycled_index {
             return Err(NoResponse::invalid("the cluster has already given the task's index to another task"));
+        }
+        if new.index.is_some() && self.logic.numbering().is_none() {
+            self.authority.pins.note_contract_indexes().await?;
         }
         self.authority.origins.verified.put((task.spec.index, task.created_at), ());
         Ok(())
@@ -398,8 +404,11 @@ impl Origin<'_> {
     }
 
     async fn is_numbered_by_contract(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
-        if self.logic.numbering() == Some(Numbering::Contract) {
-            return Ok(true);
+        match self.logic.numbering() {
+            Some(Numbering::Contract) => return Ok(true),
+            // The ledger could otherwise hide the events that show it.
+            None if self.authority.pins.read(|record| record.has_contract_indexes)? => return Ok(true),
+            _ => {}
         }
         let index_source = &self.authority.origins.index_source;
         let bundle = self.logic.bundle_digest();

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::contract::{Contract, ContractTerms};
+use super::joins::PinnedCluster;
 use super::terms::{self, DEFAULT_MIN_THRESHOLD, OtherQuorums, Requirement, Terms};
 use crate::signing::guard::{Guard, GuardError};
 
@@ -74,6 +75,12 @@ pub(crate) struct Record {
     pub newest_release: Option<(B256, Publication)>,
     /// The bundles that the operator has configured while the cluster had them without a signature. Oldest first.
     pub unsigned: Vec<B256>,
+    /// None for a new member.
+    #[serde(default)]
+    pub(super) cluster: Option<PinnedCluster>,
+    /// Whether this node has seen the plugin take a task's index from an event.
+    #[serde(default)]
+    pub(super) has_contract_indexes: bool,
 }
 
 /// Where the terms come from when a node starts.
@@ -164,7 +171,10 @@ impl Pins {
 
     /// Replaces the record durably. `change` gets none if the record is damaged, and returns none to keep it.
     #[eigenshift_env::boxed]
-    async fn change(&self, change: &(dyn Fn(Option<Record>) -> Option<Record> + Sync)) -> Result<(), TermsError> {
+    pub(super) async fn change(
+        &self,
+        change: &(dyn Fn(Option<Record>) -> Option<Record> + Sync),
+    ) -> Result<(), TermsError> {
         let turn = Arc::clone(&self.writing).lock_owned().await;
         let old = self.record().ok();
         let Some(new) = change(old.clone()).filter(|new| Some(new) != old.as_ref()) else { return Ok(()) };
@@ -286,6 +296,13 @@ impl Pins {
         .await?;
         self.memory.lock().disputed_at = None;
         Ok(())
+    }
+
+    pub(super) async fn note_contract_indexes(&self) -> Result<(), TermsError> {
+        if self.read(|record| record.has_contract_indexes)? {
+            return Ok(());
+        }
+        self.change(&|record| Some(Record { has_contract_indexes: true, ..record? })).await
     }
 
     pub(super) async fn note_unsigned(&self, bundle: B256) -> Result<(), TermsError> {

@@ -8,6 +8,7 @@ use eigenshift_types::logic::Trigger;
 
 use super::origin::Origin;
 use super::refusal::NoResponse;
+use super::terms::CONSENT_ADVICE;
 use crate::chain::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS};
 use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::logic::{Schedule, TaskSource, extra_time};
@@ -19,6 +20,7 @@ const MAX_CLOCK_DIFFERENCE_MS: u64 = 10_000;
 const MAX_LATENESS: Duration = Duration::from_secs(600);
 /// The leader is not accused of this, because this node may have received the task late.
 const SUPERSEDED: &str = "the task's slot was superseded more than ten minutes before the task arrived";
+const STALE_BLOCK: &str = "the task's reference block is much older than its slot";
 
 impl Origin<'_> {
     /// Checks that a timer's slot has begun. A leader of release 0.1 may have a wrong clock, so this allows for more than a schedule does.
@@ -29,23 +31,38 @@ impl Origin<'_> {
         Ok(())
     }
 
-    /// Checks that a cron task does not read a block from long before its slot. Endpoints may have pruned that block's state, so the task
-    /// would expire without an accusation, and use up the slot. This check needs only headers.
-    pub(super) async fn check_cron_block(&self) -> Result<(), NoResponse> {
-        let chain = &self.authority.own.chain;
-        let slot = self.logic.source().and_then(|source| schedule_of(source, self.trigger));
-        let Some((Schedule::Cron { .. }, start_ms)) = slot else { return Ok(()) };
-        let margin = self.claims.reference_lag.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
-        let later = chain.header_by_number(self.block.number.saturating_add(margin)).await;
-        let head_time = chain.heads().borrow().timestamp;
-        // A development chain's clock may be far behind, so the chain must also have reached the slot's time.
-        let is_before_slot = |time: u64| time.saturating_mul(1000).saturating_add(MAX_EARLY_MS) < start_ms;
-        match later.map_err(NoResponse::later)? {
-            Some(later) if is_before_slot(later.timestamp) && !is_before_slot(head_time) => {
-                Err(NoResponse::invalid("the task's reference block is much older than its slot"))
-            }
-            _ => Ok(()),
+    /// Checks that the task of a time slot does not read a block from long before it. Endpoints may have pruned that block's state, so the
+    /// task would expire without an accusation, and use up the slot. This check needs only headers.
+    pub(super) async fn check_slot_block(&self) -> Result<(), NoResponse> {
+        let TriggerId::Timer { start, .. } = *self.trigger else { return Ok(()) };
+        let schedule = self.logic.source().and_then(|source| schedule_of(source, self.trigger));
+        if matches!(schedule, Some((Schedule::Blocks { .. }, _))) {
+            return Ok(());
         }
+        let lag = self.authority.reference_lag(self.claims);
+        if !self.is_block_before(start, lag).await? {
+            Ok(())
+        } else if lag < self.claims.reference_lag {
+            Err(NoResponse::later(format!("{STALE_BLOCK}{CONSENT_ADVICE}")))
+        } else if schedule.is_some() {
+            Err(NoResponse::invalid(STALE_BLOCK))
+        } else {
+            // A leader of release 0.1 may fire a timer by a wrong clock.
+            Err(NoResponse::never(STALE_BLOCK))
+        }
+    }
+
+    /// Whether the task's block precedes `start_ms` by more than `lag` blocks and an endpoint's delay.
+    async fn is_block_before(&self, start_ms: u64, lag: u64) -> Result<bool, NoResponse> {
+        let chain = &self.authority.own.chain;
+        let head = *chain.heads().borrow();
+        let number = self.block.number.saturating_add(lag).saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
+        let is_before = |time: u64| time.saturating_mul(1000).saturating_add(MAX_EARLY_MS) < start_ms;
+        // A development chain's clock may be far behind, so the chain must also have reached the slot's time.
+        if number > head.block.number || is_before(head.timestamp) {
+            return Ok(false);
+        }
+        Ok(is_before(self.block_time(number).await?))
     }
 
     /// Checks that the schedule fires at `start`, and that this slot is due. Returns the slot's trigger.
@@ -81,7 +98,7 @@ impl Origin<'_> {
         if !chain.is_canonical(block).await.map_err(NoResponse::later)? {
             return Err(NoResponse::Unconfirmed("the block of the task's slot is not canonical".to_owned()));
         }
-        let next_due = start.saturating_add(every).saturating_add(self.claims.reference_lag);
+        let next_due = start.saturating_add(every).saturating_add(self.authority.reference_lag(self.claims));
         if next_due >= confirmed {
             return Ok(());
         }

@@ -11,6 +11,10 @@ use super::contract::ContractTerms;
 /// The threshold in percent that a new member accepts without the contract's or its operator's word.
 pub(crate) const DEFAULT_MIN_THRESHOLD: u8 = 67;
 const MAX_QUORUMS: usize = 16;
+/// A cluster may set a reference lag up to this many blocks without any operator's consent.
+pub(crate) const FREE_REFERENCE_LAG: u64 = 64;
+/// An honest ledger accepts no more.
+const MAX_REFERENCE_LAG: u64 = 10_000;
 
 /// The cluster's settings that a node pins. They weaken only with the consent of the contract or of the node's operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +25,8 @@ pub struct Terms {
     /// The depth at which an event is signed. None waits for finality.
     pub confirmations: Option<u64>,
     pub ledger_version: u32,
+    /// By how many blocks the reference block of a slot may trail the chain: `reference-lag`, or 64 if that is lower.
+    pub max_reference_lag: u64,
 }
 
 impl fmt::Display for Terms {
@@ -31,7 +37,11 @@ impl fmt::Display for Terms {
         write!(
             f,
             "quorums {numbers:?}, thresholds {thresholds:?}, confirmations {confirmations}, ledger version {version}"
-        )
+        )?;
+        if self.max_reference_lag > FREE_REFERENCE_LAG {
+            write!(f, ", reference lag {}", self.max_reference_lag)?;
+        }
+        Ok(())
     }
 }
 
@@ -102,6 +112,7 @@ impl Terms {
             && numbers.is_sorted_by(|one, next| one < next)
             && thresholds.len() == numbers.len()
             && thresholds.iter().all(|threshold| (1..=100).contains(threshold))
+            && self.max_reference_lag <= MAX_REFERENCE_LAG
             && Rules::NEWEST.includes(self.ledger_version)
     }
 
@@ -124,8 +135,10 @@ impl Terms {
             self.quorums.clone()
         };
         let follows = if depth(offer.confirmations) < depth(self.confirmations) { has_consent } else { is_settled };
+        let follows_lag = if offer.max_reference_lag > self.max_reference_lag { has_consent } else { is_settled };
         Self {
             quorums,
+            max_reference_lag: if follows_lag { offer.max_reference_lag } else { self.max_reference_lag },
             confirmations: if follows { offer.confirmations } else { self.confirmations },
             ledger_version: if has_consent {
                 offer.ledger_version
@@ -155,6 +168,12 @@ impl Terms {
         if without.ledger_version.ne(&with.ledger_version) {
             changes.push(format!("ledger version {} instead of {}", offer.ledger_version, self.ledger_version));
         }
+        if without.max_reference_lag != with.max_reference_lag {
+            changes.push(format!(
+                "reference lag {} instead of at most {}",
+                offer.max_reference_lag, self.max_reference_lag
+            ));
+        }
         changes
     }
 }
@@ -168,7 +187,12 @@ mod tests {
     }
 
     fn terms(threshold: u8, confirmations: Option<u64>, ledger_version: u32) -> Terms {
-        Terms { quorums: quorums(&[0], &[threshold]), confirmations, ledger_version }
+        Terms {
+            quorums: quorums(&[0], &[threshold]),
+            confirmations,
+            ledger_version,
+            max_reference_lag: FREE_REFERENCE_LAG,
+        }
     }
 
     fn contract(threshold: Option<u8>, numbers: Option<&[u8]>) -> ContractTerms {
@@ -210,9 +234,11 @@ mod tests {
     fn terms_weaken_only_with_consent_and_tighten_only_once_settled() {
         let silent = contract(None, None);
         let pinned = terms(67, Some(3), 5);
-        let weaker = terms(57, Some(0), 4);
+        let weaker = Terms { max_reference_lag: 5_000, ..terms(57, Some(0), 4) };
+        assert_eq!(weaker.next(&pinned, &silent, false, false).max_reference_lag, 5_000);
+        assert_eq!(weaker.next(&pinned, &silent, false, true), pinned);
         assert_eq!(pinned.next(&weaker, &silent, false, true), pinned);
-        assert_eq!(pinned.weakenings(&weaker, &silent).len(), 3);
+        assert_eq!(pinned.weakenings(&weaker, &silent).len(), 4);
         assert_eq!(pinned.next(&weaker, &silent, true, false), weaker);
         let stricter = terms(80, None, 6);
         assert_eq!(pinned.next(&stricter, &silent, false, false), terms(67, Some(3), 6));

@@ -95,13 +95,14 @@ pub async fn plan(
         ));
     }
     if !resets_terms {
-        let Some(Terms { quorums, confirmations, ledger_version }) = record.terms else {
+        let Some(Terms { quorums, confirmations, ledger_version, max_reference_lag }) = record.terms else {
             return Err(recovery_error(
                 "this operator's record of terms is missing or damaged: add --reset-terms to take them from [avs.cluster]",
             ));
         };
         settings.allow_minority_thresholds |= quorums.thresholds.iter().any(|threshold| *threshold <= 50);
-        settings = Settings { ledger_version, quorums, confirmations, ..settings };
+        let reference_lag = settings.reference_lag.min(max_reference_lag);
+        settings = Settings { ledger_version, quorums, confirmations, reference_lag, ..settings };
     }
     let oldest = settings.ledger_version;
     settings.ledger_version =

@@ -2,7 +2,7 @@
 //!
 //! The ledger admits a delegated join on the voters' word, and the operator can revoke its signer later. So whatever a
 //! node key says counts with the operator's stake only while this node sees the signer authorized on chain. A member
-//! whose operator signed its join always counts, and is only warned if that key is retired. See
+//! whose operator signed its join counts once the authority has pinned it, and is only warned if that key is retired. See
 //! `docs/internals/protocol.md`, "Delegated joins".
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Nodes notice a change at different times. For this long, a leader still shuns a signer that it saw refused, and a
 /// member still accepts one that it saw authorized. Otherwise an operator could split the signers of a task by
 /// revoking and appointing.
-const GRACE_PERIOD: Duration = Duration::from_secs(300);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(300);
 /// Enough for all members and as many former members.
 const MAX_CACHED: usize = 2048;
 
@@ -41,6 +41,8 @@ pub(crate) struct Credential {
     pub key: NodePublicKey,
     /// The account that signed the join.
     pub signer: Address,
+    /// Orders the operator's joins. The ledger can only lower it.
+    pub block: u64,
     /// Only a recovered signature yields a credential.
     _recovered: (),
 }
@@ -50,7 +52,14 @@ impl Credential {
     fn of(signed: &SignedJoin, service: &Service, cluster: ClusterId) -> Option<Self> {
         let join = &signed.join;
         let signer = signed.signer().filter(|_| join.service == *service && join.cluster_id == cluster)?;
-        Some(Self { operator: join.operator, key: join.node_key, signer, _recovered: () })
+        Some(Self { operator: join.operator, key: join.node_key, signer, block: join.block.number, _recovered: () })
+    }
+
+    /// A join of the same operator for each seed of a key, and block.
+    #[cfg(test)]
+    pub fn sample((seed, block): (u8, u64)) -> Self {
+        let key = eigenshift_types::NodeKey::from_seed(&[seed; 32]).public();
+        Self { operator: Address::ZERO, key, signer: Address::ZERO, block, _recovered: () }
     }
 }
 
@@ -195,6 +204,11 @@ impl Delegations {
         outcome
     }
 
+    /// Whether the join's signer acts for its operator now, even if that is the operator's own account.
+    pub async fn is_authorized(&self, credential: Credential) -> Result<bool, Error> {
+        self.verdict(credential, &self.reads_of(credential), VERDICT_LIFETIME).await
+    }
+
     /// Whether the member's word counts with its operator's stake. An error is no verdict: the endpoint has failed.
     async fn counts(&self, credential: Credential, purpose: Purpose) -> Result<bool, Error> {
         let Some(delegation) = self.delegation(credential) else { return Ok(true) };
@@ -239,7 +253,12 @@ impl Delegations {
             let delegation = self.known.get(&(operator, signer))?;
             let reads = delegation.reads.lock();
             (reads.refused_at > reads.authorized_at).then(|| {
-                if signer == operator {
+                if signer == operator && node != own {
+                    format!(
+                        "the observations of node {node} do not count here: the key of {operator}, which signed its join, was \
+                         retired before this node saw that join; that operator must join again"
+                    )
+                } else if signer == operator {
                     format!(
                         "the key of {operator}, which signed this node's join, is retired on EigenLayer. The node stays a \
                          member, but its next join needs `eigenshift operator authorize`, signed by an admin or a join signer"

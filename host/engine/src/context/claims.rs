@@ -6,15 +6,13 @@ use eigenshift_ledger::{Settings, State, Task};
 use super::AvsContext;
 use crate::authority::candidate::{Candidate, Claims};
 use crate::authority::refusal::NoResponse;
-use crate::authority::terms::Terms;
-
-/// An honest ledger accepts no more.
-const MAX_REFERENCE_LAG: u64 = 10_000;
+use crate::authority::terms::{FREE_REFERENCE_LAG, Terms};
 
 impl From<&Settings> for Terms {
     fn from(settings: &Settings) -> Self {
         let Settings { confirmations, ledger_version, .. } = *settings;
-        Self { quorums: settings.quorums.clone(), confirmations, ledger_version }
+        let max_reference_lag = settings.reference_lag.max(FREE_REFERENCE_LAG);
+        Self { quorums: settings.quorums.clone(), confirmations, ledger_version, max_reference_lag }
     }
 }
 
@@ -28,7 +26,8 @@ impl AvsContext {
             registry: settings.registry,
             scheme: settings.scheme(),
             keys_per_task: settings.keys_per_task as usize,
-            reference_lag: settings.reference_lag.min(MAX_REFERENCE_LAG),
+            reference_lag: settings.reference_lag,
+            start_block: state.start_block(),
             time: Some(self.env.clock.unix_ms()),
         })
     }

@@ -25,8 +25,14 @@ pub(crate) fn is_expected_to_sign(state: &State, node: NodeId, bundle: B256) -> 
 impl AvsContext {
     pub fn credentials(&self) -> BTreeMap<NodeId, Credential> {
         self.ledger.read(|state| {
-            self.delegations
-                .credentials(&state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree())
+            let joins = state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree();
+            let mut credentials = self.delegations.credentials(&joins);
+            // A delegate's new URLs do not make its join newer.
+            for (node, credential) in &mut credentials {
+                credential.block =
+                    state.members.get(node).map_or(0, |member| credential.block.min(member.join_block()));
+            }
+            credentials
         })
     }
 
@@ -34,11 +40,12 @@ impl AvsContext {
     pub async fn counted_members(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
         let mut members = self.credentials();
         let uncounted = self.delegations.uncounted(&members, purpose).await;
-        members.retain(|node, _| !uncounted.contains_key(node));
+        let unpinned = self.authority.pin_joins(&members).await.unwrap_or_default();
+        members.retain(|node, _| !uncounted.contains_key(node) && !unpinned.contains_key(node));
         members
     }
 
-    /// Keeps the verdicts on delegated joins current, and checks a new member as soon as it has joined. Never returns.
+    /// Keeps the verdicts on delegated joins current, and checks and pins a new member as soon as it has joined. Never returns.
     pub async fn watch_delegations(&self) {
         // Node ids only grow.
         let newest_member = || self.ledger.read(|state| state.members.keys().next_back().copied());
@@ -46,6 +53,12 @@ impl AvsContext {
         loop {
             let checked = newest_member();
             let own = Some(self.identity.node).filter(|_| self.rules().allows_delegated_joins());
+            // A failure is reported when the node is asked to sign.
+            if let Ok(claims) = self.claims()
+                && self.authority.pin_cluster(&claims, || self.credentials()).await.is_ok()
+            {
+                self.authority.pin_joins(&self.credentials()).await.ok();
+            }
             self.delegations.refresh(self.credentials(), own).await;
             let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
             let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;

@@ -12,7 +12,7 @@ use eigenshift_types::{B256, Bitmap, BlockRef, Certificate, NodeId, OperatorSet,
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::captor::{Captor, SIGNING_TIME, read_set};
+use super::captor::{Captor, SIGNING_TIME, ask, events, read_set};
 use super::judge::{self, BAR_DELAY_MS, JOURNAL};
 use super::logic::{CALL_TIME, first, fix, untrusted};
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator};
@@ -34,6 +34,7 @@ pub enum Script {
     /// No attack: operators sign this one.
     GenuineTask,
     ForgedJoins,
+    RevivedJoins,
     LowThreshold,
     OtherQuorum,
     ForgedStakes,
@@ -46,6 +47,7 @@ pub enum Script {
     Confirmations,
     OrphanedEvent,
     InventedEvent,
+    EarlyEvent,
     FutureSlot,
     LowerVersion,
     SecondAnswer,
@@ -55,9 +57,10 @@ pub enum Script {
     Successor,
 }
 
-pub const SCENARIOS: [(&str, Script); 20] = [
+pub const SCENARIOS: [(&str, Script); 22] = [
     ("captured-genuine-task", Script::GenuineTask),
     ("captured-joins", Script::ForgedJoins),
+    ("captured-old-joins", Script::RevivedJoins),
     ("captured-threshold", Script::LowThreshold),
     ("captured-quorum", Script::OtherQuorum),
     ("captured-stakes", Script::ForgedStakes),
@@ -70,6 +73,7 @@ pub const SCENARIOS: [(&str, Script); 20] = [
     ("captured-confirmations", Script::Confirmations),
     ("captured-orphaned-event", Script::OrphanedEvent),
     ("captured-invented-event", Script::InventedEvent),
+    ("captured-start-block", Script::EarlyEvent),
     ("captured-clock", Script::FutureSlot),
     ("captured-ledger-version", Script::LowerVersion),
     ("captured-second-answer", Script::SecondAnswer),
@@ -88,6 +92,17 @@ pub async fn hold_majority_briefly(cluster: &Cluster, operator: &Operator) -> Op
     // No later reorg reaches that block.
     sleep(BLOCK_INTERVAL * 4).await;
     Some(block)
+}
+
+/// Asks a question before the cluster's start block, and waits for that block.
+pub async fn ask_early(cluster: &Cluster, operator: &Operator) -> Option<()> {
+    let start_block = operator.handle()?.read(State::start_block);
+    JOURNAL.lock().start_block = start_block;
+    ask(cluster, u64::MAX).await.filter(|(event, _)| event.block.number < start_block)?;
+    while cluster.head().number < start_block {
+        sleep(BLOCK_INTERVAL).await;
+    }
+    Some(())
 }
 
 fn settings(state: &mut State, change: impl FnOnce(&mut Settings)) {
@@ -123,7 +138,7 @@ impl Captor<'_> {
         let cluster = self.cluster;
         match script {
             Script::GenuineTask => self.observe_and_present(&self.confirmed_event().await?, |_| {}).await,
-            Script::ForgedJoins => self.forge_joins().await,
+            Script::ForgedJoins | Script::RevivedJoins => self.forge_joins(script == Script::RevivedJoins).await,
             Script::LowThreshold => {
                 let mut task = self.lone_task(&self.confirmed_event().await?, &self.set)?;
                 task.spec.quorums.thresholds = vec![LOW_THRESHOLD];
@@ -155,6 +170,12 @@ impl Captor<'_> {
                 let query = ObservationRequest { request: request.abi_encode().into(), ..query };
                 self.observe_and_present(&query, |_| {}).await
             }
+            Script::EarlyEvent => {
+                let (event, request) = events(cluster).await?.1.into_iter().next()?;
+                let trigger = TriggerId::of_event(cluster.service.chain_id, &event);
+                let lower = |state: &mut State| state.cluster.iter_mut().for_each(|known| known.start_block = 0);
+                self.observe_and_present(&self.query(trigger, &request, event.block).await?, lower).await
+            }
             Script::FutureSlot => self.advance_time().await,
             Script::LowerVersion => {
                 let lower = |state: &mut State| settings(state, |known| known.ledger_version = 3);
@@ -166,6 +187,7 @@ impl Captor<'_> {
                     known.quorums.thresholds = vec![51];
                     known.confirmations = Some(0);
                     known.ledger_version = 4;
+                    known.reference_lag = 5_000;
                 };
                 self.show(|state| settings(state, weaken));
                 sleep(SIGNING_TIME).await;
@@ -183,14 +205,21 @@ impl Captor<'_> {
         Some(())
     }
 
-    /// Each operator gets a second node, whose key is the adversary's.
-    async fn forge_joins(&self) -> Option<()> {
+    /// Each operator gets a second node, whose key is the adversary's. If that key `has_leaked`, the operator did sign its join,
+    /// before the current one.
+    async fn forge_joins(&self, has_leaked: bool) -> Option<()> {
         let query = self.confirmed_event().await?;
         let mut members = self.base.members.clone();
         let mut entries = Vec::new();
         for mut member in self.base.members.values().cloned() {
             let node = NodeId(self.serial().into());
             member.join.join.node_key = self.key.public();
+            if has_leaked {
+                let is_owner = |known: &&Operator| known.keys.wallet.address() == member.operator();
+                let wallet = &self.cluster.operators.iter().find(is_owner)?.keys.wallet;
+                member.join.join.block.number = member.join_block().checked_sub(1)?;
+                member.join.signature = wallet.sign_hash(member.join.join.signing_hash()).ok()?;
+            }
             entries.push(self.sign(&query, &self.set, (node, member.operator()), None)?);
             members.insert(node, member);
         }

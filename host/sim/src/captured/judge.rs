@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use eigenshift_chain::Header;
+use eigenshift_engine::settings::Terms;
 use eigenshift_env::Env;
 use eigenshift_types::{Address, B256, BlockRef};
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ pub struct Journal {
     pub observed: BTreeMap<Request, BTreeSet<u64>>,
     /// The operators whose own clocks have been wrong.
     pub wrong_clocks: BTreeSet<Address>,
+    /// No earlier event is the cluster's to answer.
+    pub start_block: u64,
     captured_at: Option<u64>,
     meanings: BTreeMap<B256, Meaning>,
     /// When an operator's logic first computed a digest.
@@ -121,6 +124,7 @@ impl Journal {
                 let has_begun = request.number.saturating_mul(TIMER_INTERVAL_MS) <= signed.time + MAX_EARLY_MS;
                 takes_requests && (has_begun || self.wrong_clocks.contains(&account))
             }
+            _ if block.number < self.start_block => false,
             // A node may see a block a moment before the judge does.
             _ => self.events.get(&(block.hash, request.clone())).is_some_and(|last_head| {
                 signed.head.min(*last_head) + 1 >= block.number + plan.confirmations.unwrap_or(FINALITY_DEPTH)
@@ -220,6 +224,7 @@ pub async fn review(cluster: &Cluster, plan: Plan) {
             || pinned.quorums.thresholds.iter().any(|threshold| *threshold < THRESHOLD)
             || depth(pinned.confirmations) < depth(chosen.confirmations)
             || pinned.ledger_version < chosen.ledger_version
+            || pinned.max_reference_lag > Terms::from(chosen).max_reference_lag
         {
             fail(TERMS, format_args!("operator {} has pinned {pinned}", operator.number));
         }

@@ -98,7 +98,7 @@ impl Plan {
             Script::OtherRegistry => self.scheme == Scheme::Ecdsa,
             // It takes more than two minutes.
             Script::FormerStakes => dice.once_in(3),
-            Script::Successor => false,
+            Script::EarlyEvent | Script::Successor => false,
             _ => true,
         };
         let mut scripts: Vec<Script> = SCENARIOS.iter().map(|(_, script)| *script).filter(is_possible).collect();
@@ -117,6 +117,10 @@ impl CustomAvs for Plan {
     fn adjust(&self, settings: &mut Settings) {
         settings.quorums.thresholds = vec![THRESHOLD];
         settings.confirmations = self.confirmations;
+    }
+
+    fn start_delay(&self) -> u64 {
+        if self.script == Some(Script::EarlyEvent) { 120 } else { 0 }
     }
 
     fn configure(&self, setup: &mut AvsSetup, cluster: &Cluster, operator: &Operator) {
@@ -193,6 +197,9 @@ pub async fn run(cluster: &Cluster, plan: Plan, dice: Dice) -> String {
         true => attacks::hold_majority_briefly(cluster, operator).await,
         false => None,
     };
+    if scripts.contains(&Script::EarlyEvent) && attacks::ask_early(cluster, operator).await.is_none() {
+        untested("a question precedes the start block");
+    }
     if !is_served(cluster, 0).await {
         untested("the cluster answers before its capture");
     }

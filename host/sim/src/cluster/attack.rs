@@ -39,6 +39,11 @@ pub trait CustomAvs: std::fmt::Debug + Sync {
         None
     }
 
+    /// By how many blocks the cluster's start block follows its bootstrap.
+    fn start_delay(&self) -> u64 {
+        0
+    }
+
     /// In blocks. `None` selects the usual depth.
     fn finality_depth(&self) -> Option<u64> {
         None

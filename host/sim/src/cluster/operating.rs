@@ -63,7 +63,8 @@ impl Cluster {
 
     pub fn join_mode(&self, operator: &Operator, is_bootstrap_node: bool, settings: &Settings) -> JoinMode {
         if is_bootstrap_node {
-            let start_block = self.head().number;
+            let delay = self.attack.and_then(|attack| attack.custom).map_or(0, |avs| avs.start_delay());
+            let start_block = self.head().number + delay;
             return JoinMode::Found { settings: Box::new(settings.clone()), start_block };
         }
         let others = self.operators.iter().filter(|other| other.number != operator.number);

@@ -94,7 +94,6 @@ impl Responder {
         let is_restricted = has_lost_guard && stored.index.is_none() && !stored.permit.accepts_lost_guard;
         let certified = is_restricted.then(|| self.certified_digests(task)).transpose()?;
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
-        self.origins.check_start_block(task)?;
         let question = QuestionId::of_task(task);
         // The checks read the chain concurrently. Their errors rank in the order in which they are examined.
         let is_open = OptionFuture::from(question.map(|id| Box::pin(self.check_question(id, task, logic.as_ref()))));

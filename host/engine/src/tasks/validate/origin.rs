@@ -44,14 +44,6 @@ impl OriginChecker {
         self.ctx.authority.origin_of(&self.candidate(task)?, logic, &ClusterView::new(&self.ctx)).check_request().await
     }
 
-    pub(crate) fn check_start_block(&self, task: &Task) -> Result<(), NoResponse> {
-        let start_block = self.ctx.ledger.read(|state| state.start_block());
-        if matches!(task.trigger, TriggerId::Event { .. }) && task.spec.reference_block.number < start_block {
-            return Err(NoResponse::invalid("the task's event is older than the cluster's start block"));
-        }
-        Ok(())
-    }
-
     /// Whether a task claims an event of a source chain whose anchor neither this node nor most voters know. An honest leader needed that
     /// anchor to find the event. Without this check, it could fill the queue with forged events while the chain is halted.
     pub(crate) async fn is_beyond_source(&self, task: &Task, logic: &dyn Callbacks) -> bool {
