@@ -241,23 +241,27 @@ abstract contract AvsBase is Batches, NotesTables {
         }
     }
 
+    /// @dev Precedes every signature check, so a useless batch is refused here.
     function _certificateChecker() internal view override returns (ICertificateChecker) {
+        if (msg.sig != this.answer.selector) {
+            (,,, bytes[] calldata calls) = _batchArguments();
+            if (calls.length != 0) _requireOpenBatchCall(calls);
+        }
         return registry;
     }
 
-    /// @dev Logs before the first call, so that `Fees` divides the event's gas among the batch's answers.
-    function _openCertifiedBatch(
-        uint32 referenceBlock,
-        bytes calldata quorumNumbers,
-        bytes32[] calldata digests,
-        bytes calldata proof
-    ) internal virtual override {
-        super._openCertifiedBatch(referenceBlock, quorumNumbers, digests, proof);
+    /// @dev Logs a batch's certificate once, before its first call.
+    function _logBatchCertificate() internal {
+        (uint32 referenceBlock, bytes32[] calldata digests, bytes calldata proof, bytes[] calldata calls) =
+            _batchArguments();
+        if (calls.length == 0) return;
+        _forgetBatchArguments();
         if (logsCertificates()) emit BatchCertified(referenceBlock, digests, proof);
     }
 
     /// @dev A batch must not skip an answer that more gas would save, or a gas estimate would drop that answer.
     function _runBatchCall(uint256 position, bytes calldata data) internal virtual override returns (bool) {
+        if (position == 0) _logBatchCertificate();
         uint256 startGas = gasleft();
         if (super._runBatchCall(position, data)) return true;
         bytes4 selector;
@@ -277,7 +281,7 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @dev Refuses a batch whose questions are all answered, so that a sender whose batch was copied pays for little more
     /// than calldata. An ordinary batch ends the search at its first call, whose answer reads the same slot anyway.
-    function _requireOpenBatchCall(bytes[] calldata calls) internal view virtual override {
+    function _requireOpenBatchCall(bytes[] calldata calls) private view {
         for (uint256 i = 0; i < calls.length; i++) {
             bytes calldata data = calls[i];
             bytes4 selector;

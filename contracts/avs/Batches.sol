@@ -28,6 +28,9 @@ abstract contract Batches {
     bytes32 private constant BATCH_TYPEHASH =
         keccak256("EigenShiftBatch(uint256 chainId,address serviceManager,uint32 referenceBlock,bytes32[] digests)");
 
+    /// @dev Transient. Where the lists of a batch that is being opened are in the calldata, 32 bits for each number.
+    bytes32 private constant BATCH_ARGUMENTS_SLOT = keccak256("eigenshift.Batches.arguments");
+
     /// @dev Identifies the running batch and its quorums; zero outside a batch. Every other transient slot derives from it,
     /// so that no batch sees the digests or stakes of an earlier one in the same transaction.
     bytes32 private transient _batch;
@@ -58,21 +61,19 @@ abstract contract Batches {
         bytes[] calldata calls
     ) public virtual {
         if (_batch != 0) revert NestedBatch();
-        _requireOpenBatchCall(calls);
-        _openCertifiedBatch(referenceBlock, quorumNumbers, digests, proof);
+        _noteBatchArguments(digests, proof, calls);
+        _open(referenceBlock, quorumNumbers, digests, proof);
         bool anySucceeded;
         for (uint256 i = 0; i < calls.length; i++) {
             if (_runBatchCall(i, calls[i])) anySucceeded = true;
         }
         if (!anySucceeded) revert AllCallsFailed();
         _batch = 0;
+        _forgetBatchArguments();
     }
 
     /// @dev Returns the registry that checks signatures.
     function _certificateChecker() internal view virtual returns (ICertificateChecker);
-
-    /// @dev Runs before the signature check. An override reverts with `AllCallsFailed` if no call can succeed.
-    function _requireOpenBatchCall(bytes[] calldata calls) internal view virtual {}
 
     /// @dev See `ICertificateChecker.checkCertificate`.
     function _checkCertificate(bytes32 digest, bytes memory quorumNumbers, uint32 referenceBlock, bytes calldata proof)
@@ -99,13 +100,43 @@ abstract contract Batches {
         }
     }
 
-    /// @dev Checks the batch's signature, before its first call. An override must call `super`.
-    function _openCertifiedBatch(
-        uint32 referenceBlock,
-        bytes calldata quorumNumbers,
-        bytes32[] calldata digests,
-        bytes calldata proof
-    ) internal virtual {
+    /// @dev The arguments of the running `submitBatch`, for `AvsBase`. A hook would be simpler, but every contract that
+    /// combines `AvsBase` with another heir of this one would have to override it. The lists are empty outside a batch, and
+    /// after `_forgetBatchArguments`. A call of the batch must not read them, because it has other calldata.
+    function _batchArguments()
+        internal
+        view
+        returns (uint32 referenceBlock, bytes32[] calldata digests, bytes calldata proof, bytes[] calldata calls)
+    {
+        uint256 packed = _load(BATCH_ARGUMENTS_SLOT);
+        if (packed != 0) referenceBlock = _batchBlock;
+        assembly ("memory-safe") {
+            digests.offset := shr(160, packed)
+            digests.length := and(shr(128, packed), 0xffffffff)
+            proof.offset := and(shr(96, packed), 0xffffffff)
+            proof.length := and(shr(64, packed), 0xffffffff)
+            calls.offset := and(shr(32, packed), 0xffffffff)
+            calls.length := and(packed, 0xffffffff)
+        }
+    }
+
+    function _forgetBatchArguments() internal {
+        _store(BATCH_ARGUMENTS_SLOT, 0);
+    }
+
+    function _noteBatchArguments(bytes32[] calldata digests, bytes calldata proof, bytes[] calldata calls) private {
+        uint256 packed;
+        assembly ("memory-safe") {
+            packed := or(shl(32, digests.offset), digests.length)
+            packed := or(shl(64, packed), or(shl(32, proof.offset), proof.length))
+            packed := or(shl(64, packed), or(shl(32, calls.offset), calls.length))
+        }
+        _store(BATCH_ARGUMENTS_SLOT, packed);
+    }
+
+    function _open(uint32 referenceBlock, bytes calldata quorumNumbers, bytes32[] calldata digests, bytes calldata proof)
+        private
+    {
         bytes32 batch = batchDigest(referenceBlock, digests);
         {
             (uint96[] memory signedStakes, uint96[] memory totalStakes) =

@@ -377,6 +377,8 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     }
 
     function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool) {
+        // The event's gas is shared among the batch's answers.
+        if (position == 0) _logBatchCertificate();
         _meterBatchCall(position, data.length);
         return super._runBatchCall(position, data);
     }

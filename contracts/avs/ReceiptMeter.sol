@@ -10,8 +10,8 @@ abstract contract ReceiptMeter {
     /// @dev Changing a warm storage slot costs 2,900 gas before the fork Amsterdam, and 10,100 from then on (EIP-8038).
     uint256 private constant AMSTERDAM_WRITE_GAS = 10_000;
     /// @dev What a batch uses outside the measurements: once, and again for each call.
-    uint256 private constant BATCH_GAS = 2250;
-    uint256 private constant BATCH_CALL_GAS = 900;
+    uint256 private constant BATCH_GAS = 2750;
+    uint256 private constant BATCH_CALL_GAS = 945;
     /// @dev What an ERC-1967 proxy uses besides copying calldata: for each call, and for its first, cold access.
     uint256 private constant PROXY_CALL_GAS = 700;
     uint256 private constant PROXY_COLD_GAS = 4900;

@@ -5,6 +5,46 @@ import {Batches} from "../Batches.sol";
 import {AvsBase, AvsTest, TestChecker} from "../testing/AvsTest.sol";
 import {CustomService, Proxy, Reentrant, Service, vm} from "./Fixtures.sol";
 
+abstract contract CountsBatches is Batches {
+    uint256 public batches;
+
+    function submitBatch(
+        uint32 referenceBlock,
+        bytes calldata quorumNumbers,
+        bytes32[] calldata digests,
+        bytes calldata proof,
+        bytes[] calldata calls
+    ) public virtual override {
+        batches++;
+        super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
+    }
+}
+
+/// @dev Has exactly the overrides that release 0.5 required. Each further hook that `AvsBase` overrides breaks it.
+contract CountingService is CountsBatches, AvsBase {
+    constructor(TestChecker checker) AvsBase(checker) {}
+
+    function ask() external returns (uint32) {
+        return _ask("request");
+    }
+
+    function submitBatch(
+        uint32 referenceBlock,
+        bytes calldata quorumNumbers,
+        bytes32[] calldata digests,
+        bytes calldata proof,
+        bytes[] calldata calls
+    ) public override(Batches, CountsBatches) {
+        super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
+    }
+
+    function _onAnswer(Question calldata, bytes calldata) internal override {}
+
+    function _runBatchCall(uint256 position, bytes calldata data) internal override(Batches, AvsBase) returns (bool) {
+        return super._runBatchCall(position, data);
+    }
+}
+
 contract AvsBaseTest is AvsTest {
     address private constant CONSUMER = address(0xC0FFEE);
     address private constant DELEGATE = address(0xDE1E);
@@ -16,6 +56,13 @@ contract AvsBaseTest is AvsTest {
     bytes private constant RETURN_BOMB = hex"620900005ffd";
 
     Service internal avs = new Service(checker);
+
+    function test_aContractMayCombineTheBaseWithAnotherHeirOfBatches() public {
+        CountingService counting = new CountingService(checker);
+        uint32 index = counting.ask();
+        answerBatch(counting, index, new bytes[](1), counting.quorums(), 100);
+        assert(counting.isAnswered(index) && counting.batches() == 1);
+    }
 
     function test_aQuestionIsAnsweredOnce() public {
         vm.assertFalse(avs.isAnswered(0));
