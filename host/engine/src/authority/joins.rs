@@ -1,10 +1,12 @@
-//! Pins the node key of each operator. A join's signature stays valid after the operator has replaced its node or retired the signing
-//! account, so the ledger could otherwise revive a leaked key.
+//! Pins the node key of each operator. A join's signature stays valid after the operator has replaced its node, so the ledger could
+//! otherwise revive a leaked key.
+//!
+//! A pin depends only on the order of signed joins, and not on when a node sees them. Otherwise a node that was offline could refuse an
+//! observer that its leader accepts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use eigenshift_chain::Error;
-use eigenshift_types::{Address, ClusterId, CollectTree, NodeId, NodePublicKey};
+use eigenshift_types::{Address, ClusterId, CollectTree, Join, NodeId, NodePublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::Authority;
@@ -22,13 +24,6 @@ struct PinnedJoin {
     block: u64,
 }
 
-impl PinnedJoin {
-    /// A block beyond this node's `head` would bar the operator's later joins.
-    fn new(credential: &Credential, head: u64) -> Self {
-        Self { key: credential.key, block: credential.block.min(head) }
-    }
-}
-
 /// What a node has pinned about one cluster, apart from its terms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PinnedCluster {
@@ -43,7 +38,6 @@ impl PinnedCluster {
         self.joins.get(&operator).map(|pinned| pinned.key)
     }
 
-    /// Whether `join` may replace its operator's pin, provided that its signer acts for the operator.
     fn admits(&self, join: &Credential) -> bool {
         match self.joins.get(&join.operator) {
             Some(pinned) => pinned.key != join.key && pinned.block <= join.block,
@@ -53,20 +47,17 @@ impl PinnedCluster {
 
     fn pin(&mut self, join: &Credential, head: u64) {
         if self.admits(join) {
-            self.joins.insert(join.operator, PinnedJoin::new(join, head));
+            let former = self.joins.get(&join.operator).map_or(0, |pinned| pinned.block);
+            // A block beyond the head would bar the operator's later joins.
+            self.joins.insert(join.operator, PinnedJoin { key: join.key, block: join.block.min(head).max(former) });
         }
     }
 }
 
-/// Each operator's join with the highest block, and among those the highest node id.
-fn newest(members: &BTreeMap<NodeId, Credential>) -> impl Iterator<Item = (NodeId, Credential)> {
-    let mut newest: BTreeMap<Address, (NodeId, Credential)> = BTreeMap::new();
-    for (node, join) in members {
-        if newest.get(&join.operator).is_none_or(|(_, known)| known.block <= join.block) {
-            newest.insert(join.operator, (*node, *join));
-        }
-    }
-    newest.into_values()
+/// Each operator's join with the highest node id. `members` may include former ones.
+fn newest(members: &BTreeMap<NodeId, Credential>) -> impl Iterator<Item = &Credential> {
+    let mut operators = BTreeSet::new();
+    members.values().rev().filter(move |join| operators.insert(join.operator))
 }
 
 impl Authority {
@@ -84,7 +75,7 @@ impl Authority {
         self.read_cluster(|pinned| pinned.start_block).unwrap_or_default().max(claims.start_block)
     }
 
-    /// Pins the start block and the members as this node first finds them. The chain cannot confirm a join whose signer has retired since.
+    /// Pins the start block and the members as this node first finds them.
     pub async fn pin_cluster(
         &self,
         claims: &Claims,
@@ -95,52 +86,46 @@ impl Authority {
         }
         let id = self.own.identity.cluster;
         let mut first = PinnedCluster { id, start_block: claims.start_block, joins: BTreeMap::new() };
-        newest(&members()).for_each(|(_, join)| first.pin(&join, self.head_number()));
+        newest(&members()).for_each(|join| first.pin(join, self.head_number()));
         let lacks_pin = |record: &Record| record.cluster.as_ref().is_none_or(|pinned| pinned.id != id);
         self.pins.change(&|record| Some(Record { cluster: Some(first.clone()), ..record.filter(lacks_pin)? })).await
     }
 
-    /// Pins the new joins among `members` whose signers act for their operators. Returns the members whose key is not pinned, each with
-    /// the endpoint's error if that is the reason. A replaced key counts for a grace period, so that open tasks finish.
+    /// Whether this node has pinned a later join of the same operator.
+    pub fn is_superseded(&self, join: &Join) -> bool {
+        let is_later = |pinned: &PinnedJoin| pinned.key != join.node_key && pinned.block > join.block.number;
+        self.read_cluster(|pinned| pinned.joins.get(&join.operator).is_some_and(is_later)) == Ok(true)
+    }
+
+    /// Pins the new joins among `members`, and returns the members whose keys do not count. A replaced key counts for a grace period, so
+    /// that open tasks finish.
     #[eigenshift_env::boxed]
-    pub async fn pin_joins(
-        &self,
-        members: &BTreeMap<NodeId, Credential>,
-    ) -> Result<BTreeMap<NodeId, Option<Error>>, TermsError> {
-        let new: Vec<_> =
-            self.read_cluster(|pinned| newest(members).filter(|(_, join)| pinned.admits(join)).collect())?;
-        let verdicts = new.iter().map(|(_, join)| self.own.delegations.is_authorized(*join));
-        let verdicts = futures::future::join_all(verdicts).await;
-        let mut failures = BTreeMap::new();
-        for ((node, join), verdict) in new.into_iter().zip(verdicts) {
-            match verdict {
-                Ok(true) => self.replace_pin(&join).await?,
-                Ok(false) => {}
-                Err(error) => drop(failures.insert(node, error)),
-            }
-        }
+    pub async fn pin_joins(&self, members: &BTreeMap<NodeId, Credential>) -> Result<BTreeSet<NodeId>, TermsError> {
         let now = self.now();
+        let new: Vec<_> = self.read_cluster(|pinned| {
+            newest(members)
+                .filter(|join| pinned.admits(join))
+                .map(|join| (join, pinned.key_of(join.operator)))
+                .collect()
+        })?;
+        for (join, former) in new {
+            if let Some(former) = former {
+                self.replaced_keys.put((join.operator, former), now);
+            }
+            let pin = |record: Option<Record>| {
+                let mut record = record?;
+                record.cluster.as_mut()?.pin(join, self.head_number());
+                Some(record)
+            };
+            self.pins.change(&pin).await?;
+        }
         let is_in_grace = |join: &Credential| {
             self.replaced_keys.get(&(join.operator, join.key)).is_some_and(|at| now < at + GRACE_PERIOD)
         };
         self.read_cluster(|pinned| {
             let counts = |join: &Credential| pinned.key_of(join.operator) == Some(join.key) || is_in_grace(join);
-            let unpinned = members.iter().filter(|(_, join)| !counts(join));
-            unpinned.map(|(node, _)| (*node, failures.remove(node))).collect_tree()
+            members.iter().filter(|(_, join)| !counts(join)).map(|(node, _)| *node).collect_tree()
         })
-    }
-
-    async fn replace_pin(&self, join: &Credential) -> Result<(), TermsError> {
-        if let Some(former) = self.read_cluster(|pinned| pinned.key_of(join.operator))? {
-            self.replaced_keys.put((join.operator, former), self.now());
-        }
-        let head = self.head_number();
-        let pin = |record: Option<Record>| {
-            let mut record = record?;
-            record.cluster.as_mut()?.pin(join, head);
-            Some(record)
-        };
-        self.pins.change(&pin).await
     }
 }
 

@@ -9,7 +9,7 @@
 //! - [`candidate`]: everything that enters from the ledger or the cluster. [`refusal`]: why it is not accepted.
 //! - [`terms`]: the settings that only the contract or the operator can weaken. [`pins`]: stores them. [`contract`]: the contract's.
 //! - [`trust`]: whose plugin versions the operator runs. `joins`: whose node keys count, and from which block on.
-//! - [`stakes`], [`origin`], `slots`, [`observations`]: the checks of a task's block and operators, of its trigger, and of its observers.
+//! - [`stakes`], [`origin`], `slots`, `indexes`, [`observations`]: the checks of a task's block and operators, trigger and observers.
 //! - [`attempt`]: turns a candidate into a warrant, or repeats the locked answer. [`warrant`]: calls the plugin, and signs.
 //! - [`inquiry`]: admits `observe` and dry runs. [`batch`]: signs batches. [`keys`]: the key, and the retired ones.
 //! - [`certificates`]: verifies what the node serves.
@@ -21,6 +21,7 @@ pub(crate) mod batch;
 pub(crate) mod candidate;
 pub(crate) mod certificates;
 pub(crate) mod contract;
+mod indexes;
 pub(crate) mod inquiry;
 mod joins;
 pub(crate) mod keys;

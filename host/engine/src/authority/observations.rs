@@ -174,15 +174,10 @@ impl Authority {
             return Err(NoResponse::later(error));
         }
         if !are_signers_verified {
-            let unpinned = self.pin_joins(&authors).await?;
-            let mut unpinned = unpinned.into_iter().filter(|(node, _)| observers.contains_key(node));
-            // The leader may have pinned a join before its signer was retired.
-            excused = excused.or(unpinned.next().map(|(node, failure)| match failure {
-                Some(error) => format!("cannot check the join of node {node}: {error}"),
-                None => format!(
-                    "the join of node {node} is superseded, or has a retired signer: its operator must join again"
-                ),
-            }));
+            // The leader may not have seen the later join.
+            let superseded = self.pin_joins(&authors).await?.into_iter().find(|node| observers.contains_key(node));
+            excused =
+                excused.or(superseded.map(|node| format!("the operator of node {node} has joined with a later key")));
         }
         let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, max_age));
         let query = ObservationRequest::of(trigger, spec, observed.request.clone());

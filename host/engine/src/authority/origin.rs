@@ -8,8 +8,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use eigenshift_chain::LogFilter;
-use eigenshift_chain::pace::Tolerance;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Rules, TriggerId};
@@ -29,27 +27,13 @@ use crate::logic::triggers::{feeds, name_of, plan_event, schedule_of};
 use crate::logic::{Callbacks, Numbering, TaskSource, catch_panic};
 use crate::util::cache::Cache;
 
-const CONTRACTS_INDEX: &str = "the task uses an index that only the contract may assign";
+pub(super) const CONTRACTS_INDEX: &str = "the task uses an index that only the contract may assign";
 pub(crate) const TASK_MISMATCH: &str = "its plugin derives a different task, or none, from the task's trigger";
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
 /// A node remembers the triggers of this many of the latest tasks that it created.
 const MAX_RECENT_TRIGGERS: usize = 256;
 /// Number of tasks that a node remembers having verified against their events.
 const MAX_VERIFIED_TASKS: usize = 1024;
-/// To find out who assigns task indexes, a node looks for a sample of the plugin's events. It searches the last `EVENT_WINDOW`, and
-/// tries up to `EVENT_SAMPLES` events from the cluster and from each event filter.
-const EVENT_WINDOW: Tolerance = Tolerance::new(500, Duration::from_secs(400));
-const EVENT_SAMPLES: usize = 4;
-/// How long a node caches the finding that no contract assigns the task indexes.
-const INDEX_SOURCE_LIFETIME: Duration = Duration::from_secs(60);
-
-/// Whether a contract assigns the indexes of a bundle's tasks, and when this node determined that (monotonic).
-#[derive(Clone, Copy)]
-struct IndexSource {
-    bundle: B256,
-    by_contract: bool,
-    at: Duration,
-}
 
 /// What this process has created or verified itself.
 #[derive(Default)]
@@ -62,7 +46,8 @@ pub(crate) struct OriginMemory {
     verified: Cache<(TaskIndex, u64), (), MAX_VERIFIED_TASKS>,
     /// Number of a block that it has seen finalized.
     finalized: AtomicU64,
-    index_source: Mutex<Option<IndexSource>>,
+    /// The bundle in whose events it last found no index, and when (monotonic).
+    pub(super) unnumbered: Mutex<Option<(B256, Duration)>>,
 }
 
 fn digest(id: &TriggerId, spec: &TaskSpec) -> B256 {
@@ -92,7 +77,7 @@ impl OriginMemory {
 type Plan = Result<TriggerPlan, CallError>;
 
 /// Calls `on-trigger`. The outer error is for transient failures only.
-async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
+pub(super) async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
     match catch_panic(source.on_trigger(block, trigger)).await {
         Err(error) if error.is_transient() => Err(call_failed(error)),
         plan => Ok(plan),
@@ -187,7 +172,7 @@ pub(crate) struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    fn rules(&self) -> Rules {
+    pub(super) fn rules(&self) -> Rules {
         self.authority.rules(self.claims)
     }
 
@@ -282,7 +267,7 @@ impl Origin<'_> {
         }
         if new.index.is_none()
             && !self.may_keep_index
-            && !may_assign(self.rules(), self.logic, self.trigger, task.spec.index).await.map_err(call_failed)?
+            && !may_assign(self.rules(), self.logic, self.trigger, task.spec.index, false).await.map_err(call_failed)?
         {
             return Err(NoResponse::invalid(CONTRACTS_INDEX));
         }
@@ -290,7 +275,7 @@ impl Origin<'_> {
             return Err(NoResponse::invalid("the cluster has already given the task's index to another task"));
         }
         if new.index.is_some() && self.logic.numbering().is_none() {
-            self.authority.pins.note_contract_indexes().await?;
+            self.authority.pins.note_contract_indexes(self.logic.bundle_digest()).await?;
         }
         self.authority.origins.verified.put((task.spec.index, task.created_at), ());
         Ok(())
@@ -321,14 +306,16 @@ impl Origin<'_> {
         let rules = self.rules();
         let (trigger, is_exact) = match schedule_of(source, self.trigger) {
             Some((schedule, start)) => (self.check_slot(&schedule, start).await?, true),
-            None => self.check_begun().and_then(|()| self.likely_trigger(source))?,
+            None => self.check_timer(source).and_then(|()| self.likely_trigger(source))?,
         };
         if has_created {
             return Ok(());
         }
         let own = plan(source, block, &trigger).await?;
-        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.matches(new)) {
-            return Ok(());
+        if let Ok(TriggerPlan::Create(new)) = &own
+            && self.matches(new)
+        {
+            return self.check_assigned_index(source, new).await;
         }
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
@@ -370,11 +357,11 @@ impl Origin<'_> {
             return Err(NoResponse::invalid(why));
         };
         match plan(source, block, &supplied).await? {
-            Ok(TriggerPlan::Create(new)) if self.matches(&new) => Ok(()),
+            Ok(TriggerPlan::Create(new)) if self.matches(&new) => self.check_assigned_index(source, &new).await,
             Ok(TriggerPlan::Create(new))
                 if !source.is_reproducible() && new.index.is_none() && self.matches_index(&new) =>
             {
-                Ok(())
+                self.check_assigned_index(source, &new).await
             }
             _ => Err(NoResponse::invalid(why)),
         }
@@ -397,68 +384,15 @@ impl Origin<'_> {
                 && let Ok(TriggerPlan::Create(new)) = plan(source, self.block, &trigger).await?
                 && self.matches(&new)
             {
-                return Ok(());
+                return self.check_assigned_index(source, &new).await;
             }
         }
         Err(NoResponse::never("no voter remembers the payload from which the task was created: request it again"))
     }
-
-    async fn is_numbered_by_contract(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
-        match self.logic.numbering() {
-            Some(Numbering::Contract) => return Ok(true),
-            // The ledger could otherwise hide the events that show it.
-            None if self.authority.pins.read(|record| record.has_contract_indexes)? => return Ok(true),
-            _ => {}
-        }
-        let index_source = &self.authority.origins.index_source;
-        let bundle = self.logic.bundle_digest();
-        let now = self.authority.now();
-        let is_valid = |known: &IndexSource| {
-            known.bundle == bundle && (known.by_contract || now.saturating_sub(known.at) < INDEX_SOURCE_LIFETIME)
-        };
-        if let Some(known) = index_source.lock().filter(is_valid) {
-            return Ok(known.by_contract);
-        }
-        let by_contract = self.detect_contract_numbering(source).await?;
-        *index_source.lock() = Some(IndexSource { bundle, by_contract, at: now });
-        Ok(by_contract)
-    }
-
-    /// A contract assigns the task indexes if the plugin creates tasks through it, or takes a task's index from an event.
-    async fn detect_contract_numbering(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
-        let chain = &self.authority.own.chain;
-        let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
-        if filters.is_empty() {
-            return Ok(false);
-        }
-        let name = first_timer(source).unwrap_or_else(|| "timer".to_owned());
-        if let Ok(TriggerPlan::Transact(_)) = plan(source, self.block, &Trigger::Timer { name, slot: 0 }).await? {
-            return Ok(true);
-        }
-        // The cluster chooses these samples, so they can only prove that the contract assigns indexes.
-        for (trigger, block) in self.cluster.recent_events(EVENT_SAMPLES) {
-            let new = self.authority.task_of_event(&trigger, block, self.logic, self.rules(), self.cluster).await;
-            if matches!(new, Ok(Some(NewTask { index: Some(_), .. }))) {
-                return Ok(true);
-            }
-        }
-        // If the endpoint rejects the log query, this node still signs.
-        let to = chain.heads().borrow().block.number;
-        for filter in filters {
-            let from = to.saturating_sub(EVENT_WINDOW.blocks(chain.pace()) - 1);
-            let filter = LogFilter { address: filter.address, topics0: filter.topics0, from, to };
-            for event in chain.logs(&filter).await.unwrap_or_default().into_iter().rev().take(EVENT_SAMPLES) {
-                if let Ok(TriggerPlan::Create(new)) = plan(source, event.block, &Trigger::Event(event)).await? {
-                    return Ok(new.index.is_some());
-                }
-            }
-        }
-        Ok(false)
-    }
 }
 
 /// The name of one of the logic's timers or schedules.
-fn first_timer(source: &dyn TaskSource) -> Option<String> {
+pub(super) fn first_timer(source: &dyn TaskSource) -> Option<String> {
     let timer = source.timers().into_iter().next().map(|timer| timer.name);
     timer.or_else(|| source.schedules().first().map(|schedule| name_of(schedule).to_owned()))
 }

@@ -16,8 +16,8 @@ use crate::signing::guard::{Guard, GuardError};
 
 /// A command that fetches the settings and then proposes a change takes less than this.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
-/// A cluster has one, and so may each of its successors.
-const MAX_UNSIGNED_BUNDLES: usize = 17;
+/// The active bundle, and the former ones that an honest ledger keeps.
+const MAX_NOTED_BUNDLES: usize = 17;
 
 /// Why this node has no terms, and so signs nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,11 +76,10 @@ pub(crate) struct Record {
     /// The bundles that the operator has configured while the cluster had them without a signature. Oldest first.
     pub unsigned: Vec<B256>,
     /// None for a new member.
-    #[serde(default)]
     pub(super) cluster: Option<PinnedCluster>,
-    /// Whether this node has seen the plugin take a task's index from an event.
+    /// The bundles without `numbering` that this node has seen take a task's index from an event. Oldest first.
     #[serde(default)]
-    pub(super) has_contract_indexes: bool,
+    contract_numbered: Vec<B256>,
 }
 
 /// Where the terms come from when a node starts.
@@ -298,18 +297,27 @@ impl Pins {
         Ok(())
     }
 
-    pub(super) async fn note_contract_indexes(&self) -> Result<(), TermsError> {
-        if self.read(|record| record.has_contract_indexes)? {
+    pub fn has_contract_indexes(&self, bundle: B256) -> bool {
+        self.read(|record| record.contract_numbered.contains(&bundle)) == Ok(true)
+    }
+
+    pub(super) async fn note_contract_indexes(&self, bundle: B256) -> Result<(), TermsError> {
+        if self.has_contract_indexes(bundle) {
             return Ok(());
         }
-        self.change(&|record| Some(Record { has_contract_indexes: true, ..record? })).await
+        self.note_bundle(bundle, |record| &mut record.contract_numbered).await
     }
 
     pub(super) async fn note_unsigned(&self, bundle: B256) -> Result<(), TermsError> {
+        self.note_bundle(bundle, |record| &mut record.unsigned).await
+    }
+
+    async fn note_bundle(&self, bundle: B256, list: fn(&mut Record) -> &mut Vec<B256>) -> Result<(), TermsError> {
         self.change(&|record| {
-            let mut record = record.filter(|record| !record.unsigned.contains(&bundle))?;
-            record.unsigned.drain(..record.unsigned.len().saturating_sub(MAX_UNSIGNED_BUNDLES - 1));
-            record.unsigned.push(bundle);
+            let mut record = record?;
+            let bundles = Some(list(&mut record)).filter(|bundles| !bundles.contains(&bundle))?;
+            bundles.drain(..bundles.len().saturating_sub(MAX_NOTED_BUNDLES - 1));
+            bundles.push(bundle);
             Some(record)
         })
         .await

@@ -24,11 +24,28 @@ const STALE_BLOCK: &str = "the task's reference block is much older than its slo
 
 impl Origin<'_> {
     /// Checks that a timer's slot has begun. A leader of release 0.1 may have a wrong clock, so this allows for more than a schedule does.
-    pub(super) fn check_begun(&self) -> Result<(), NoResponse> {
-        if self.trigger.begins_after(self.authority.time(self.claims.time).saturating_add(MAX_EARLY_MS)) {
+    /// The slot of a timer in the manifest must also be recent.
+    pub(super) fn check_timer(&self, source: &dyn TaskSource) -> Result<(), NoResponse> {
+        let TriggerId::Timer { name, start } = self.trigger else { return Ok(()) };
+        let now = self.authority.time(self.claims.time);
+        if self.trigger.begins_after(now.saturating_add(MAX_EARLY_MS)) {
             return Err(NoResponse::Unconfirmed("the timer's slot has not begun".to_owned()));
         }
+        // This node's clock may be ahead.
+        let now = now.min(self.authority.own.chain.heads().borrow().timestamp.saturating_mul(1000));
+        let timer = source.timers().into_iter().find(|timer| timer.name == *name);
+        if timer.is_some_and(|timer| is_superseded(*start, timer.every, now, self.allowance())) {
+            return Err(NoResponse::never(SUPERSEDED));
+        }
         Ok(())
+    }
+
+    /// For how long the next slot may have been due.
+    fn allowance(&self) -> Duration {
+        // A slow gather may wait for its turn, and then take twice the time of a call.
+        let observe_time = self.logic.observer().map_or(Duration::ZERO, |_| extra_time(self.logic.call_time()));
+        let age = self.task.map_or(Duration::ZERO, |task| task.age);
+        age.saturating_add(MAX_LATENESS + 3 * observe_time)
     }
 
     /// Checks that the task of a time slot does not read a block from long before it. Endpoints may have pruned that block's state, so the
@@ -69,10 +86,7 @@ impl Origin<'_> {
     pub(super) async fn check_slot(&self, schedule: &Schedule, start: u64) -> Result<Trigger, NoResponse> {
         let slot = slot_number(schedule, start);
         let slot = slot.ok_or_else(|| NoResponse::invalid("the task's schedule has no such slot"))?;
-        // A slow gather may wait for its turn, and then take twice the time of a call.
-        let observe_time = self.logic.observer().map_or(Duration::ZERO, |_| extra_time(self.logic.call_time()));
-        let age = self.task.map_or(Duration::ZERO, |task| task.age);
-        let allowance = age.saturating_add(MAX_LATENESS + 3 * observe_time);
+        let allowance = self.allowance();
         match schedule {
             Schedule::Cron { schedule, .. } => {
                 let agreed = self.claims.time.ok_or_else(|| NoResponse::later("the members' clocks disagree"))?;
@@ -140,6 +154,11 @@ fn check_firing(cron: &Cron, time: u64, now_ms: u64, allowance: Duration) -> Res
     Ok(())
 }
 
+/// Whether the timer's slot after that at `start_ms` has been due for longer than `allowance`.
+fn is_superseded(start_ms: u64, every: Duration, now_ms: u64, allowance: Duration) -> bool {
+    now_ms.saturating_sub(start_ms) > millis(every.saturating_add(allowance))
+}
+
 /// Whether a task of the slot at block `start` may read the block `number`: the slot's own, or a substitute before the next slot.
 fn is_block_of_slot(number: u64, start: u64, every: u64) -> bool {
     number
@@ -162,6 +181,12 @@ mod tests {
         };
         let times = [time - 11, time - 10, time + 4199, time + 4200];
         assert_eq!(times.map(verdict), ["waits", "signs", "signs", "refuses"]);
+    }
+
+    #[test]
+    fn a_timers_slot_is_not_signed_long_after_the_next_one() {
+        let is_late = |now: u64| is_superseded(3_600_000, Duration::from_secs(3600), now * 1000, MAX_LATENESS);
+        assert_eq!([0, 7_800, 7_801].map(is_late), [false, false, true]);
     }
 
     #[test]

@@ -302,6 +302,10 @@ impl Joins {
         if signer != join.operator && !allows_delegates {
             return Err(JoinError::BadSignature);
         }
+        // The ledger forgets the join of a member that has left.
+        if self.ctx.authority.is_superseded(join) {
+            return Err(JoinError::OldStatement("the operator has joined with a newer one"));
+        }
         check_url(&join.raft_url, &["https", "http"])?;
         // Task responses are sent to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;

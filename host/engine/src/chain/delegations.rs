@@ -2,7 +2,7 @@
 //!
 //! The ledger admits a delegated join on the voters' word, and the operator can revoke its signer later. So whatever a
 //! node key says counts with the operator's stake only while this node sees the signer authorized on chain. A member
-//! whose operator signed its join counts once the authority has pinned it, and is only warned if that key is retired. See
+//! whose operator signed its join always counts, and is only warned if that key is retired. See
 //! `docs/internals/protocol.md`, "Delegated joins".
 
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub(crate) struct Credential {
     pub key: NodePublicKey,
     /// The account that signed the join.
     pub signer: Address,
-    /// Orders the operator's joins. The ledger can only lower it.
+    /// Orders the operator's joins.
     pub block: u64,
     /// Only a recovered signature yields a credential.
     _recovered: (),
@@ -204,11 +204,6 @@ impl Delegations {
         outcome
     }
 
-    /// Whether the join's signer acts for its operator now, even if that is the operator's own account.
-    pub async fn is_authorized(&self, credential: Credential) -> Result<bool, Error> {
-        self.verdict(credential, &self.reads_of(credential), VERDICT_LIFETIME).await
-    }
-
     /// Whether the member's word counts with its operator's stake. An error is no verdict: the endpoint has failed.
     async fn counts(&self, credential: Credential, purpose: Purpose) -> Result<bool, Error> {
         let Some(delegation) = self.delegation(credential) else { return Ok(true) };
@@ -253,12 +248,7 @@ impl Delegations {
             let delegation = self.known.get(&(operator, signer))?;
             let reads = delegation.reads.lock();
             (reads.refused_at > reads.authorized_at).then(|| {
-                if signer == operator && node != own {
-                    format!(
-                        "the observations of node {node} do not count here: the key of {operator}, which signed its join, was \
-                         retired before this node saw that join; that operator must join again"
-                    )
-                } else if signer == operator {
+                if signer == operator {
                     format!(
                         "the key of {operator}, which signed this node's join, is retired on EigenLayer. The node stays a \
                          member, but its next join needs `eigenshift operator authorize`, signed by an admin or a join signer"

@@ -25,14 +25,8 @@ pub(crate) fn is_expected_to_sign(state: &State, node: NodeId, bundle: B256) -> 
 impl AvsContext {
     pub fn credentials(&self) -> BTreeMap<NodeId, Credential> {
         self.ledger.read(|state| {
-            let joins = state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree();
-            let mut credentials = self.delegations.credentials(&joins);
-            // A delegate's new URLs do not make its join newer.
-            for (node, credential) in &mut credentials {
-                credential.block =
-                    state.members.get(node).map_or(0, |member| credential.block.min(member.join_block()));
-            }
-            credentials
+            self.delegations
+                .credentials(&state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree())
         })
     }
 
@@ -40,8 +34,8 @@ impl AvsContext {
     pub async fn counted_members(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
         let mut members = self.credentials();
         let uncounted = self.delegations.uncounted(&members, purpose).await;
-        let unpinned = self.authority.pin_joins(&members).await.unwrap_or_default();
-        members.retain(|node, _| !uncounted.contains_key(node) && !unpinned.contains_key(node));
+        let superseded = self.authority.pin_joins(&members).await.unwrap_or_default();
+        members.retain(|node, _| !uncounted.contains_key(node) && !superseded.contains(node));
         members
     }
 

@@ -45,16 +45,19 @@ pub(crate) async fn may_assign(
     logic: &dyn Callbacks,
     trigger: &TriggerId,
     index: TaskIndex,
+    has_contract_indexes: bool,
 ) -> Result<bool, CallError> {
     let is_contracts = (logic.first_index()..CLUSTER_INDEX_FLAG).contains(&index);
-    Ok(!is_contracts || cluster_flag(rules, logic, trigger).await? == 0)
+    Ok(!is_contracts || cluster_flag(rules, logic, trigger, has_contract_indexes).await? == 0)
 }
 
-/// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0.
+/// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0. `has_contract_indexes` says whether logic without
+/// a `numbering` is known to take indexes from events.
 pub(crate) async fn cluster_flag(
     rules: Rules,
     logic: &dyn Callbacks,
     trigger: &TriggerId,
+    has_contract_indexes: bool,
 ) -> Result<TaskIndex, CallError> {
     if !rules.splits_task_indexes() {
         return Ok(0);
@@ -64,6 +67,7 @@ pub(crate) async fn cluster_flag(
         (None, Some(source)) if trigger.source_event().is_some() => {
             !catch_panic(source.event_filters()).await?.is_empty()
         }
+        (None, _) if !matches!(trigger, TriggerId::Event { .. }) => has_contract_indexes,
         (numbering, _) => numbering == Some(Numbering::Contract),
     };
     Ok(if is_split { CLUSTER_INDEX_FLAG } else { 0 })
@@ -130,6 +134,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_request_cannot_take_an_index_that_the_plugins_events_may_bring() {
+        let request = TriggerId::Request { key: "a".to_owned() };
+        for (has_contract_indexes, index, expected) in
+            [(true, 7, false), (true, CLUSTER_INDEX_FLAG | 7, true), (false, 7, true)]
+        {
+            let allowed = may_assign(Rules::NEWEST, &Follows(1), &request, index, has_contract_indexes).await.unwrap();
+            assert_eq!(allowed, expected, "{has_contract_indexes} {index}");
+        }
+    }
+
+    #[tokio::test]
     async fn a_source_event_gets_no_index_that_an_event_of_the_home_chain_may_bring() {
         for (contracts, log_index, index, expected) in [
             (1, SOURCE_FLAG, 7, false),
@@ -138,7 +153,7 @@ mod tests {
             (1, 0, 7, true),
         ] {
             let event = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index };
-            let allowed = may_assign(Rules::NEWEST, &Follows(contracts), &event, index).await.unwrap();
+            let allowed = may_assign(Rules::NEWEST, &Follows(contracts), &event, index, false).await.unwrap();
             assert_eq!(allowed, expected, "{contracts} contracts, log {log_index}, index {index}");
         }
     }

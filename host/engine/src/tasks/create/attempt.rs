@@ -154,7 +154,8 @@ impl TaskCreator {
                 own_spec.request = spec.request.clone();
             }
             if own.needs_index {
-                let flag = cluster_flag(ctx.rules(), logic.as_ref(), trigger).await?;
+                let is_numbered = ctx.authority.pins.has_contract_indexes(logic.bundle_digest());
+                let flag = cluster_flag(ctx.rules(), logic.as_ref(), trigger, is_numbered).await?;
                 let is_unused = ctx.ledger.read(|state| {
                     let number = state.unflagged(spec.index);
                     (state.index_floor..state.next_index.saturating_add(MAX_INDEX_STEP)).contains(&number)

@@ -285,7 +285,9 @@ async fn bind(
     };
     // A contract may have assigned an index that this cluster must not use.
     let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| former.index < first);
-    let is_contracts = !may_assign(ctx.rules(), active, trigger, former.index).await.map_err(call_failed)?;
+    let is_numbered = ctx.authority.pins.has_contract_indexes(active.bundle_digest());
+    let is_contracts =
+        !may_assign(ctx.rules(), active, trigger, former.index, is_numbered).await.map_err(call_failed)?;
     let needs_index = new.index.is_none() && (is_inherited || is_contracts || is_displaced(ctx, former, &spec).await);
     let task = Task {
         spec,

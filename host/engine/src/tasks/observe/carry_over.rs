@@ -28,8 +28,9 @@ pub(crate) async fn carry_over(
     let Some(Observed { entries, .. }) = Observed::decode_under(old_request, rules) else { return Ok(None) };
     let mut authors = ctx.credentials();
     authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
-    let unpinned = ctx.authority.pin_joins(&authors).await?;
-    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await.into_iter().chain(unpinned) {
+    let superseded = ctx.authority.pin_joins(&authors).await?;
+    authors.retain(|node, _| !superseded.contains(node));
+    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
         // A failing endpoint is no reason to give up an observation.
         if let Some(error) = failure {
             return Err(NoResponse::later(error));
