@@ -66,7 +66,7 @@ pub(crate) struct Record {
     /// None for a new member.
     pub terms: Option<Terms>,
     /// Terms that the operator has approved, and that the cluster has not adopted yet.
-    consent: Option<Terms>,
+    pub(super) consent: Option<Terms>,
     /// The signed sequence of the newest release with `rollback = false`. Nothing new is signed under an earlier one.
     pub min_sequence: Option<u64>,
     /// A barred bundle that the operator has accepted, and the bar that it was accepted under.
@@ -79,7 +79,7 @@ pub(crate) struct Record {
     pub(super) cluster: Option<PinnedCluster>,
     /// The bundles without `numbering` that this node has seen take a task's index from an event. Oldest first.
     #[serde(default)]
-    contract_numbered: Vec<B256>,
+    pub(super) contract_numbered: Vec<B256>,
 }
 
 /// Where the terms come from when a node starts.
