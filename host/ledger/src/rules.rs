@@ -109,6 +109,8 @@ rules! {
         /// If all observers of a task report the same value, its request holds that value once. The ledger never decodes a request, so
         /// this rule only keeps out the nodes that cannot.
         stores_agreed_values_once,
+        /// Requests and slots get flagged indexes if a plugin without `numbering` takes indexes from events. Only signers check that.
+        splits_undeclared_indexes,
     }
 }
 

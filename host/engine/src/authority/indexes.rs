@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
 use eigenshift_chain::pace::Tolerance;
+use eigenshift_ledger::{Rules, TriggerId};
 use eigenshift_types::logic::{EventFilter, NewTask, Trigger, TriggerPlan};
 
+use super::Authority;
+use super::candidate::Cluster;
 use super::origin::{CONTRACTS_INDEX, Origin, first_timer, plan};
 use super::refusal::{NoResponse, call_failed};
 use crate::logic::numbering::may_assign;
-use crate::logic::{Numbering, TaskSource, catch_panic};
+use crate::logic::{Callbacks, Numbering, TaskSource, catch_panic};
 
 /// A node looks for a sample of the plugin's events. It searches the last `EVENT_WINDOW`, and tries up to `EVENT_SAMPLES` events from the
 /// cluster and from each event filter.
@@ -22,21 +25,22 @@ const UNNUMBERED_LIFETIME: Duration = Duration::from_secs(60);
 impl Origin<'_> {
     /// Checks the index of a request's or a slot's task, for which the plugin has returned `new`.
     #[eigenshift_env::boxed]
-    pub(super) async fn check_assigned_index(&self, source: &dyn TaskSource, new: &NewTask) -> Result<(), NoResponse> {
-        let Some(task) = self.task.filter(|task| task.submits && new.index.is_none() && !self.may_keep_index) else {
-            return Ok(());
-        };
-        let is_free = may_assign(self.rules(), self.logic, self.trigger, task.spec.index, true).await;
-        if is_free.map_err(call_failed)? || !self.takes_indexes_from_events(source).await? {
-            return Ok(());
+    pub(super) async fn check_assigned_index(&self, new: &NewTask) -> Result<(), NoResponse> {
+        let Self { authority, logic, trigger, cluster, .. } = *self;
+        let Some(task) = self.task.filter(|_| new.index.is_none() && !self.may_keep_index) else { return Ok(()) };
+        let is_numbered = authority.has_undeclared_indexes(logic, trigger, self.rules(), cluster).await?;
+        if is_numbered && !may_assign(self.rules(), logic, trigger, task.spec.index, true).await.map_err(call_failed)? {
+            // The leader may be honest, and have found no event.
+            return Err(NoResponse::never(format!("{CONTRACTS_INDEX}: declare `numbering` in the plugin's manifest")));
         }
-        // The leader may be honest, and have seen no event yet.
-        Err(NoResponse::never(format!("{CONTRACTS_INDEX}: declare `numbering` in the plugin's manifest")))
+        Ok(())
     }
 
     /// A contract assigns the task indexes if the plugin creates tasks through it, or takes a task's index from an event.
     pub(super) async fn is_numbered_by_contract(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
-        if self.logic.numbering() == Some(Numbering::Contract) || self.takes_indexes_from_events(source).await? {
+        if self.logic.numbering() == Some(Numbering::Contract)
+            || self.authority.takes_indexes_from_events(self.logic, self.rules(), self.cluster).await?
+        {
             return Ok(true);
         }
         if catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty() {
@@ -45,41 +49,69 @@ impl Origin<'_> {
         let name = first_timer(source).unwrap_or_else(|| "timer".to_owned());
         Ok(matches!(plan(source, self.block, &Trigger::Timer { name, slot: 0 }).await?, Ok(TriggerPlan::Transact(_))))
     }
+}
 
-    async fn takes_indexes_from_events(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
-        let authority = self.authority;
-        let bundle = self.logic.bundle_digest();
-        if authority.pins.has_contract_indexes(bundle) {
+impl Authority {
+    /// Whether a request or a slot must keep clear of indexes that the events of logic without `numbering` bring.
+    #[eigenshift_env::boxed]
+    pub async fn has_undeclared_indexes(
+        &self,
+        logic: &dyn Callbacks,
+        trigger: &TriggerId,
+        rules: Rules,
+        cluster: &dyn Cluster,
+    ) -> Result<bool, NoResponse> {
+        if !rules.splits_undeclared_indexes()
+            || logic.numbering().is_some()
+            || matches!(trigger, TriggerId::Event { .. })
+        {
+            return Ok(false);
+        }
+        self.takes_indexes_from_events(logic, rules, cluster).await
+    }
+
+    async fn takes_indexes_from_events(
+        &self,
+        logic: &dyn Callbacks,
+        rules: Rules,
+        cluster: &dyn Cluster,
+    ) -> Result<bool, NoResponse> {
+        let Some(source) = logic.source() else { return Ok(false) };
+        let bundle = logic.bundle_digest();
+        if self.pins.has_contract_indexes(bundle) {
             return Ok(true);
         }
-        let now = authority.now();
-        let unnumbered = &authority.origins.unnumbered;
+        let now = self.now();
+        let unnumbered = &self.origins.unnumbered;
         if unnumbered.lock().is_some_and(|(known, at)| known == bundle && now < at + UNNUMBERED_LIFETIME) {
             return Ok(false);
         }
         let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
-        if filters.is_empty() || !self.finds_event_with_index(source, filters).await? {
+        if filters.is_empty() || !self.finds_event_with_index(logic, source, filters, rules, cluster).await? {
             *unnumbered.lock() = Some((bundle, now));
             return Ok(false);
         }
-        authority.pins.note_contract_indexes(bundle).await?;
+        self.pins.note_contract_indexes(bundle).await?;
         Ok(true)
     }
 
     async fn finds_event_with_index(
         &self,
+        logic: &dyn Callbacks,
         source: &dyn TaskSource,
         filters: Vec<EventFilter>,
+        rules: Rules,
+        cluster: &dyn Cluster,
     ) -> Result<bool, NoResponse> {
         // The cluster chooses these samples, so they can only prove that the contract assigns indexes.
-        for (trigger, block) in self.cluster.recent_events(EVENT_SAMPLES) {
-            let new = self.authority.task_of_event(&trigger, block, self.logic, self.rules(), self.cluster).await;
+        for (trigger, block) in cluster.recent_events(EVENT_SAMPLES) {
+            let new = self.task_of_event(&trigger, block, logic, rules, cluster).await;
             if matches!(new, Ok(Some(NewTask { index: Some(_), .. }))) {
                 return Ok(true);
             }
         }
         // If the endpoint rejects the log query, this node still signs.
-        let chain = &self.authority.own.chain;
+        let chain = &self.own.chain;
         let to = chain.heads().borrow().block.number;
         for filter in filters {
             let from = to.saturating_sub(EVENT_WINDOW.blocks(chain.pace()) - 1);

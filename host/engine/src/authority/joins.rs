@@ -1,8 +1,8 @@
 //! Pins the node key of each operator. A join's signature stays valid after the operator has replaced its node, so the ledger could
 //! otherwise revive a leaked key.
 //!
-//! A pin depends only on the order of signed joins, and not on when a node sees them. Otherwise a node that was offline could refuse an
-//! observer that its leader accepts.
+//! A pin does not depend on whether the operator has retired the account that signed its join. Otherwise a node that was offline until
+//! then would refuse an observer that its leader accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Authority;
 use super::candidate::Claims;
 use super::pins::{Record, TermsError};
-use crate::chain::delegations::{Credential, GRACE_PERIOD};
+use crate::chain::delegations::{Credential, GRACE_PERIOD, Purpose};
 
 /// Four times the members that a cluster can have at once. A pin is never dropped, because forged joins could then evict it.
 const MAX_PINNED_JOINS: usize = 4096;
@@ -55,9 +55,9 @@ impl PinnedCluster {
 }
 
 /// Each operator's join with the highest node id. `members` may include former ones.
-fn newest(members: &BTreeMap<NodeId, Credential>) -> impl Iterator<Item = &Credential> {
+fn newest(members: &BTreeMap<NodeId, Credential>) -> impl Iterator<Item = (&NodeId, &Credential)> {
     let mut operators = BTreeSet::new();
-    members.values().rev().filter(move |join| operators.insert(join.operator))
+    members.iter().rev().filter(move |(_, join)| operators.insert(join.operator))
 }
 
 impl Authority {
@@ -86,7 +86,7 @@ impl Authority {
         }
         let id = self.own.identity.cluster;
         let mut first = PinnedCluster { id, start_block: claims.start_block, joins: BTreeMap::new() };
-        newest(&members()).for_each(|join| first.pin(join, self.head_number()));
+        newest(&members()).for_each(|(_, join)| first.pin(join, self.head_number()));
         let lacks_pin = |record: &Record| record.cluster.as_ref().is_none_or(|pinned| pinned.id != id);
         self.pins.change(&|record| Some(Record { cluster: Some(first.clone()), ..record.filter(lacks_pin)? })).await
     }
@@ -101,22 +101,25 @@ impl Authority {
     /// that open tasks finish.
     #[eigenshift_env::boxed]
     pub async fn pin_joins(&self, members: &BTreeMap<NodeId, Credential>) -> Result<BTreeSet<NodeId>, TermsError> {
-        let now = self.now();
-        let new: Vec<_> = self.read_cluster(|pinned| {
-            newest(members)
-                .filter(|join| pinned.admits(join))
-                .map(|join| (join, pinned.key_of(join.operator)))
-                .collect()
+        let mut new: BTreeMap<NodeId, Credential> = self.read_cluster(|pinned| {
+            newest(members).filter(|(_, join)| pinned.admits(join)).map(|(node, join)| (*node, *join)).collect_tree()
         })?;
-        for (join, former) in new {
-            if let Some(former) = former {
-                self.replaced_keys.put((join.operator, former), now);
+        // Anybody can sign a join as a delegate.
+        let unauthorized = self.own.delegations.uncounted(&new, Purpose::Accept).await;
+        new.retain(|node, _| !unauthorized.contains_key(node));
+        let now = self.now();
+        let pin = |record: Option<Record>| {
+            let mut record = record?;
+            let pinned = record.cluster.as_mut()?;
+            for join in new.values() {
+                if let Some(former) = pinned.key_of(join.operator).filter(|_| pinned.admits(join)) {
+                    self.replaced_keys.put((join.operator, former), now);
+                }
+                pinned.pin(join, self.head_number());
             }
-            let pin = |record: Option<Record>| {
-                let mut record = record?;
-                record.cluster.as_mut()?.pin(join, self.head_number());
-                Some(record)
-            };
+            Some(record)
+        };
+        if !new.is_empty() {
             self.pins.change(&pin).await?;
         }
         let is_in_grace = |join: &Credential| {

@@ -315,7 +315,7 @@ impl Origin<'_> {
         if let Ok(TriggerPlan::Create(new)) = &own
             && self.matches(new)
         {
-            return self.check_assigned_index(source, new).await;
+            return self.check_assigned_index(new).await;
         }
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
@@ -357,11 +357,11 @@ impl Origin<'_> {
             return Err(NoResponse::invalid(why));
         };
         match plan(source, block, &supplied).await? {
-            Ok(TriggerPlan::Create(new)) if self.matches(&new) => self.check_assigned_index(source, &new).await,
+            Ok(TriggerPlan::Create(new)) if self.matches(&new) => self.check_assigned_index(&new).await,
             Ok(TriggerPlan::Create(new))
                 if !source.is_reproducible() && new.index.is_none() && self.matches_index(&new) =>
             {
-                self.check_assigned_index(source, &new).await
+                self.check_assigned_index(&new).await
             }
             _ => Err(NoResponse::invalid(why)),
         }
@@ -384,7 +384,7 @@ impl Origin<'_> {
                 && let Ok(TriggerPlan::Create(new)) = plan(source, self.block, &trigger).await?
                 && self.matches(&new)
             {
-                return self.check_assigned_index(source, &new).await;
+                return self.check_assigned_index(&new).await;
             }
         }
         Err(NoResponse::never("no voter remembers the payload from which the task was created: request it again"))

@@ -297,7 +297,7 @@ impl Pins {
         Ok(())
     }
 
-    pub fn has_contract_indexes(&self, bundle: B256) -> bool {
+    pub(super) fn has_contract_indexes(&self, bundle: B256) -> bool {
         self.read(|record| record.contract_numbered.contains(&bundle)) == Ok(true)
     }
 

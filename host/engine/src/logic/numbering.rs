@@ -67,7 +67,7 @@ pub(crate) async fn cluster_flag(
         (None, Some(source)) if trigger.source_event().is_some() => {
             !catch_panic(source.event_filters()).await?.is_empty()
         }
-        (None, _) if !matches!(trigger, TriggerId::Event { .. }) => has_contract_indexes,
+        (None, _) => has_contract_indexes,
         (numbering, _) => numbering == Some(Numbering::Contract),
     };
     Ok(if is_split { CLUSTER_INDEX_FLAG } else { 0 })

@@ -219,6 +219,14 @@ impl Captor<'_> {
                 let wallet = &self.cluster.operators.iter().find(is_owner)?.keys.wallet;
                 member.join.join.block.number = member.join_block().checked_sub(1)?;
                 member.join.signature = wallet.sign_hash(member.join.join.signing_hash()).ok()?;
+                // A later join with the same key, whose signer does not act for the operator.
+                let mut unauthorized = member.clone();
+                unauthorized.join.join.block = self.cluster.head();
+                let hash = unauthorized.join.join.signing_hash();
+                unauthorized.join.signature = self.operator.keys.wallet.sign_hash(hash).ok()?;
+                if self.plan.script.is_none() && self.dice.once_in(2) {
+                    members.insert(NodeId(self.serial().into()), unauthorized);
+                }
             }
             entries.push(self.sign(&query, &self.set, (node, member.operator()), None)?);
             members.insert(node, member);

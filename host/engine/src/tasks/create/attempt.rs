@@ -18,6 +18,7 @@ use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::observe::parked;
+use crate::tasks::validate::view::ClusterView;
 
 fn explain(why: NoResponse) -> String {
     RequestError::from(why).message
@@ -154,7 +155,7 @@ impl TaskCreator {
                 own_spec.request = spec.request.clone();
             }
             if own.needs_index {
-                let is_numbered = ctx.authority.pins.has_contract_indexes(logic.bundle_digest());
+                let is_numbered = ClusterView::new(ctx).has_undeclared_indexes(logic.as_ref(), trigger).await;
                 let flag = cluster_flag(ctx.rules(), logic.as_ref(), trigger, is_numbered).await?;
                 let is_unused = ctx.ledger.read(|state| {
                     let number = state.unflagged(spec.index);

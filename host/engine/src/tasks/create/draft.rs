@@ -20,6 +20,7 @@ use crate::logic::numbering::cluster_flag;
 use crate::replication::ledger::{CommandError, Proposed};
 use crate::tasks::observe::gather::GatherError;
 use crate::tasks::submit::batch;
+use crate::tasks::validate::view::ClusterView;
 
 /// A task that is ready to be proposed.
 pub(crate) struct Draft {
@@ -46,7 +47,7 @@ pub(super) fn batch_size(logic: &dyn Callbacks, settings: &Settings) -> u32 {
 
 impl TaskCreator {
     pub(super) async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
-        let is_numbered = self.ctx.authority.pins.has_contract_indexes(logic.bundle_digest());
+        let is_numbered = ClusterView::new(&self.ctx).has_undeclared_indexes(logic, id).await;
         let flag = cluster_flag(self.ctx.rules(), logic, id, is_numbered).await.map_err(TriggerError::Plugin)?;
         let mut next = self.next_index.lock();
         let index = self.ctx.ledger.read(|state| state.free_index(*next));

@@ -35,6 +35,7 @@ use crate::signing::guard::locks::Question;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::validate::check::{check_index, task_of_event};
+use crate::tasks::validate::view::ClusterView;
 use crate::telemetry::times::millis;
 
 pub(super) struct Terms {
@@ -285,7 +286,7 @@ async fn bind(
     };
     // A contract may have assigned an index that this cluster must not use.
     let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| former.index < first);
-    let is_numbered = ctx.authority.pins.has_contract_indexes(active.bundle_digest());
+    let is_numbered = ClusterView::new(ctx).has_undeclared_indexes(active, trigger).await;
     let is_contracts =
         !may_assign(ctx.rules(), active, trigger, former.index, is_numbered).await.map_err(call_failed)?;
     let needs_index = new.index.is_none() && (is_inherited || is_contracts || is_displaced(ctx, former, &spec).await);

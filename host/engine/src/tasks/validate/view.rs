@@ -16,6 +16,7 @@ use crate::authority::candidate::Cluster;
 use crate::authority::refusal::NoResponse;
 use crate::chain::delegations::Credential;
 use crate::context::AvsContext;
+use crate::logic::Callbacks;
 use crate::peers::{self, PeerError, messages};
 use crate::tasks::validate::complaints::complain;
 
@@ -33,6 +34,11 @@ pub(crate) struct ClusterView<'a> {
 impl<'a> ClusterView<'a> {
     pub const fn new(ctx: &'a AvsContext) -> Self {
         Self { ctx, creator: None, authors: None }
+    }
+
+    /// Whether this node would refuse the task of `trigger` under an index that an event may bring. A failure leaves that to the signers.
+    pub async fn has_undeclared_indexes(&self, logic: &dyn Callbacks, trigger: &TriggerId) -> bool {
+        self.ctx.authority.has_undeclared_indexes(logic, trigger, self.ctx.rules(), self).await.unwrap_or(false)
     }
 
     /// Returns the trigger that a member says it has passed to its plugin.
