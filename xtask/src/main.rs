@@ -169,9 +169,9 @@ enum Command {
     },
     /// Write the JSON schema of avs.toml
     Schema,
-    /// Write docs/reference from the sources
+    /// Write the committed generated files of docs/reference
     Docs {
-        /// Compare it instead, check all links, and build the book
+        /// Compare them instead, check all links, and build the book
         #[arg(long)]
         check: bool,
     },

@@ -3,7 +3,7 @@
 //! # Layout
 //! | Module | Feature | Content |
 //! |---|---|---|
-//! | [`docs`] | | Markdown parsing, and the reference page of the command line |
+//! | [`docs`] | | Markdown parsing, and the output that pages show |
 //! | [`registry`] | | an in-memory OCI registry and web server |
 //! | [`releases`] | | the releases, and their frozen files |
 //! | [`targets`] | | prints a benchmark's figure beside its target |

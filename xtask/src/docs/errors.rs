@@ -1,4 +1,4 @@
-//! Write `docs/reference/errors.md` from the errors of the host's crates.
+//! The list of codes for `docs/reference/errors.md`, from the errors of the host's crates.
 //!
 //! Every code is declared in an enum whose `fn code` returns string literals. A code's cause is the doc comment of its variant, its
 //! message is in `#[error("...")]`, and its HTTP status in `fn status`.
@@ -11,19 +11,6 @@ use syn::{Attribute, Expr, ImplItem, Item, ItemEnum, ItemImpl, Lit, Meta, Pat, S
 
 use super::message::{Constants, Field, constants, readable};
 use super::rust::{Source, doc, host, string};
-
-const HEAD: &str = "\
-Every error that you can act on has a code. Codes stay the same between releases; texts may change.
-
-| Where you see it | Form |
-|---|---|
-| the reply of an HTTP listener | `{\"code\": \"...\", \"message\": \"...\"}` with an HTTP status |
-| `eigenshift plugin new`, `build`, `test`, and `eigenshift dev` | `eigenshift: CODE: message`, exit code 1 |
-| `eigenshift avs list` | beside an AVS that failed |
-| `eigenshift status`, `GET /metrics` | as the `code` of a counter |
-
-Each entry has what fails, the HTTP status if it is fixed, the cause, and the message. Words in *italics* are filled in.
-";
 
 /// One meaning of a code. Different errors may share a code.
 struct Meaning {
@@ -41,11 +28,11 @@ type Codes = BTreeMap<String, Vec<Meaning>>;
 /// A sanity check: finding fewer codes means that the parser no longer understands the sources.
 const MIN_CODES: usize = 150;
 
-/// Writes the page.
+/// Writes the index and the entries.
 pub fn page(root: &Path) -> Result<String> {
     let codes = codes(&host(root)?)?;
     ensure!(codes.len() >= MIN_CODES, "only {} error codes were found: fix the search in xtask/src/docs", codes.len());
-    Ok(format!("# Error codes\n\n{HEAD}{}{}", index(&codes), entries(&codes)))
+    Ok(format!("{}{}", index(&codes), entries(&codes)))
 }
 
 /// Lists the codes, grouped by the operation that fails.

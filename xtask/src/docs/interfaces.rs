@@ -1,4 +1,4 @@
-//! Write `docs/reference/wit.md` from the WIT files: each interface with its comments.
+//! The list for `docs/reference/wit.md`, from the WIT files: each interface with its comments.
 
 use std::path::Path;
 
@@ -22,17 +22,9 @@ const FILES: [(&str, &str); 11] = [
 /// The titles of this package's interfaces omit the package name.
 const OWN_PACKAGE_PREFIX: &str = "eigenshift:avs@";
 
-const HEAD: &str = "\
-The interface between the host and a plugin is written in WIT, the interface language of WebAssembly components. The files are
-in `wit/`. A released version never changes.
-
-A plugin exports `task-lifecycle`, and those of the optional interfaces that it implements.
-[What each export may use](../internals/protocol.md#what-each-export-may-use) says which imports work in which function.
-";
-
-/// Writes the page.
+/// Writes a section for each interface.
 pub fn page(root: &Path) -> Result<String> {
-    let mut page = format!("# Plugin interface\n\n{HEAD}");
+    let mut page = String::new();
     for (file, packages) in FILES {
         let read = |file: &str| std::fs::read_to_string(root.join(file)).with_context(|| format!("cannot read {file}"));
         let names = read(packages)?;

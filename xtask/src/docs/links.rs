@@ -15,8 +15,8 @@ const TEMPLATES: &str = "plugins/templates/";
 const BOOK: &str = "docs/book.toml";
 const SUMMARY: &str = "docs/SUMMARY.md";
 
-/// Checks every relative link, heading anchor and path of all Markdown files below `root`.
-pub fn check(root: &Path) -> Result<()> {
+/// Checks every relative link, heading anchor and path of all Markdown files below `root`. The texts in `generated` replace their files.
+pub fn check(root: &Path, generated: &BTreeMap<&str, String>) -> Result<()> {
     let files = markdown::files(root).context("cannot list the Markdown files")?;
     let mut texts = BTreeMap::new();
     for path in files {
@@ -24,6 +24,7 @@ pub fn check(root: &Path) -> Result<()> {
             std::fs::read_to_string(root.join(&path)).with_context(|| format!("cannot read {}", path.display()))?;
         texts.insert(path, text);
     }
+    texts.extend(generated.iter().map(|(path, text)| (PathBuf::from(*path), text.clone())));
     let book = std::fs::read_to_string(root.join(BOOK)).with_context(|| format!("cannot read {BOOK}"))?;
     let mut problems = unlisted_pages(&texts);
     problems.extend(dead_redirects(root, &texts, &book));

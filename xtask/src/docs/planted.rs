@@ -6,18 +6,10 @@ use anyhow::Result;
 
 use crate::sim::planted::{Bug, bugs};
 
-const INTRODUCTION: &str = "\
-# Planted bugs
-
-[The simulator](../internals/simulation.md#planted-bugs) must find each of these deliberate bugs.
-`cargo xtask docs` generates this list from the patches in `host/sim/planted`.
-
-| Bug | What it does | Scenario |
-|---|---|---|
-";
+const TABLE_HEAD: &str = "\n| Bug | What it does | Scenario |\n|---|---|---|\n";
 
 pub fn page(root: &Path) -> Result<String> {
-    let mut page = INTRODUCTION.to_owned();
+    let mut page = TABLE_HEAD.to_owned();
     for Bug { name, what, scenario, .. } in bugs(root)? {
         let scenario = scenario.map_or_else(|| "none: random seeds".to_owned(), |name| format!("`{name}`"));
         page.push_str(&format!("| `{name}` | {} | {scenario} |\n", what.replace('|', "\\|")));

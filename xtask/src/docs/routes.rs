@@ -1,4 +1,4 @@
-//! `docs/reference/routes.md`, from the OpenAPI documents in `docs/reference/openapi`.
+//! The list for `docs/reference/routes.md`, from the OpenAPI documents in `docs/reference/openapi`.
 
 use std::path::Path;
 
@@ -17,13 +17,6 @@ const LISTENERS: [(&str, &str); 3] = [
     ("Application listener", "applications.json"),
 ];
 
-const HEAD: &str = "\
-# Routes
-
-Every route of a node's HTTP listeners. [HTTP API](http-api.md) explains how to use them, and [Error codes](errors.md) explains each
-code. The listeners' OpenAPI documents define the types of the bodies.
-";
-
 /// Writes the documents. A test of `host/api` does the work, so xtask need not be built with the node. Without the variable, that test
 /// checks the committed documents.
 pub fn write_documents(workspace: &Workspace) -> Result<()> {
@@ -32,7 +25,7 @@ pub fn write_documents(workspace: &Workspace) -> Result<()> {
 }
 
 pub fn page(root: &Path) -> Result<String> {
-    let mut page = HEAD.to_owned();
+    let mut page = String::new();
     for (heading, file) in LISTENERS {
         let json = std::fs::read_to_string(root.join(FOLDER).join(file))
             .with_context(|| format!("cannot read {FOLDER}/{file}: write it with `cargo xtask docs`"))?;

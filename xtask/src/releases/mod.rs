@@ -16,6 +16,7 @@ use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use self::programs::Libraries;
+use crate::docs;
 use crate::stages::needs::Need;
 use crate::stages::run::Skipped;
 use crate::suite::{Group, Options, Suite};
@@ -163,10 +164,11 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
         keys.args(["keys", "new", "--password-file", "password", kind, file]);
         workspace::run(&mut keys, "making a key file")?;
     }
+    let pages = docs::complete_pages(&sources, &programs.join("eigenshift"))?;
     let mut variables = variables(release, programs);
     variables.push(("EIGENSHIFT_COMPONENTS", components));
     run_writers(workspace, &frozen, &Options { variables, serial: false })?;
-    let offered: Vec<String> = surface::of(&sources)?.into_iter().collect();
+    let offered: Vec<String> = surface::of(&sources, &pages)?.into_iter().collect();
     workspace::write_if_changed(&done, (offered.join("\n") + "\n").as_bytes()).map(drop)
 }
 
@@ -199,16 +201,20 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if this checkout lacks any part of a release's public interface.
+/// Fails if this checkout lacks any part of a release's public interface. Also checks the pages that describe it, which need the program.
 pub fn check_surface(workspace: &Workspace) -> Result<()> {
-    let now = surface::of(&workspace.root)?;
+    Suite::build(workspace)?;
+    let program = workspace.target().join("debug/eigenshift");
+    let pages = docs::complete_pages(&workspace.root, &program)?;
+    docs::check_pages(&workspace.root, &pages)?;
+    let now = surface::of(&workspace.root, &pages)?;
     for release in &RELEASES {
         let path = release.frozen().join("surface.txt");
         let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let undocumented = offered.lines().filter(|line| !surface::offers(&now, line));
         let mut gone = Vec::new();
         for line in undocumented {
-            if !is_hidden_alias(workspace, line)? {
+            if !is_hidden_alias(workspace, &program, line)? {
                 gone.push(line);
             }
         }
@@ -219,15 +225,14 @@ pub fn check_surface(workspace: &Workspace) -> Result<()> {
 
 /// Asks the program whether it still accepts a command, flag or argument that the reference omits. `line` is from `surface.txt`, such
 /// as `eigenshift run --config <FILE>`. Every call ends with `--help`, so no command runs.
-fn is_hidden_alias(workspace: &Workspace, line: &str) -> Result<bool> {
+fn is_hidden_alias(workspace: &Workspace, program: &Path, line: &str) -> Result<bool> {
     let Some(line) = line.strip_prefix("eigenshift ") else { return Ok(false) };
     let words: Vec<&str> = line.split(' ').collect();
     let (command, argument) =
         words.split_at(words.iter().take_while(|word| !word.starts_with(['-', '<', '['])).count());
-    Suite::build(workspace)?;
     let help = |flag: Option<&str>| {
-        let mut program = workspace.child(workspace.target().join("debug/eigenshift"), &workspace.root);
-        program.args(command).args(flag).arg("--help").output().context("cannot start eigenshift")
+        let mut child = workspace.child(program, &workspace.root);
+        child.args(command).args(flag).arg("--help").output().context("cannot start eigenshift")
     };
     let page = help(None)?;
     let name = argument.join(" ");

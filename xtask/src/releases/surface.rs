@@ -1,6 +1,6 @@
 //! A release's public interface: commands, flags, configuration keys, routes, error codes, environment variables and the plugin interface.
 //!
-//! The lists come from reference pages that a test compares with the binary, and from the sources.
+//! The lists come from the generated reference pages, and from the sources.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,6 +8,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use eigenshift_testing::setup::packages::short_hash;
 use eigenshift_testing::setup::sources;
+
+use crate::docs::{self, Pages};
 
 fn read(root: &Path, file: &str) -> Result<String> {
     std::fs::read_to_string(root.join(file)).with_context(|| format!("cannot read {file}"))
@@ -96,13 +98,14 @@ fn interface(root: &Path) -> Result<BTreeSet<String>> {
     Ok(all)
 }
 
-/// Returns the public interface of the sources in `root`, one line for each item.
-pub fn of(root: &Path) -> Result<BTreeSet<String>> {
-    let mut all = command_line(&read(root, "docs/reference/command-line.md")?);
+/// Returns the public interface of the sources in `root`, one line for each item. `pages` are those of [`docs::complete_pages`].
+pub fn of(root: &Path, pages: &Pages) -> Result<BTreeSet<String>> {
+    let page = |path: &'static str| pages.get(path).with_context(|| format!("{path} was not generated"));
+    let mut all = command_line(page(docs::COMMAND_LINE)?);
     all.extend(keys(&read(root, "docs/reference/configuration.md")?, "eigenshift.toml"));
     all.extend(keys(&read(root, "docs/reference/avs-toml.md")?, "avs.toml"));
-    all.extend(routes(&read(root, "docs/reference/routes.md")?));
-    lines(&read(root, "docs/reference/errors.md")?, |code, _| {
+    all.extend(routes(page(docs::ROUTES)?));
+    lines(page(docs::ERRORS)?, |code, _| {
         all.insert(format!("code {code}"));
     });
     all.remove("code ");

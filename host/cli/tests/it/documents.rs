@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::Cause;
 use eigenshift_plugin::Manifest;
-use eigenshift_testing::docs::{command_line, markdown};
+use eigenshift_testing::docs::markdown;
 use eigenshift_testing::process::finish;
 use eigenshift_testing::root;
 
@@ -180,14 +180,6 @@ fn every_cause_is_listed_with_its_title_and_next_step() {
         assert!(page.contains(&row), "docs/reference/causes.md lacks this row:\n{row}");
     }
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), Cause::ALL.len());
-}
-
-#[test]
-fn the_reference_of_the_command_line_is_the_help_of_the_binary() {
-    let mut help = |words: &[&str]| finish(eigenshift(&root(), words).arg("--help"), TIMEOUT).success();
-    let page = command_line::page(&mut help);
-    let committed = std::fs::read_to_string(root().join(command_line::PAGE)).unwrap();
-    assert!(page == committed, "{} is out of date: write it with `cargo xtask docs`", command_line::PAGE);
 }
 
 type Keys = BTreeMap<String, BTreeSet<String>>;

@@ -1,5 +1,4 @@
 //! Code shared by `cargo xtask docs` and the documentation tests.
 
-pub mod command_line;
 pub mod markdown;
 pub mod output;
