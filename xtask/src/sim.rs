@@ -79,7 +79,7 @@ pub struct Options {
     /// Let a malicious leader overwrite the other nodes' ledgers, and judge only safety; the seed also chooses the scheme
     #[arg(long, conflicts_with_all = OTHER_THAN_SLOW, conflicts_with_all = ["slow", "slow_scenarios", "state"])]
     captured: bool,
-    /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
+    /// Run a scenario of host/sim/README.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
     /// Plant bugs into a copy of the sources, and check that the simulator finds them
