@@ -51,7 +51,8 @@ pub enum RecoveryStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
     pub stage: RecoveryStage,
-    /// Unix time in milliseconds, by this node's clock. The node may have forgotten anything that it did earlier.
+    /// Unix time in milliseconds: by this node's clock, or that of its latest watermark if the clock has reverted too. The node may have
+    /// forgotten anything that it did earlier.
     pub began_ms: u64,
     /// The host must raise its guard's write count to this, in the write that records the recovery. Until then, the guard counts as
     /// reverted at each start. It exceeds every forgotten count, and differs between two recoveries.
@@ -152,8 +153,9 @@ fn vote_bound(configs: &[BTreeSet<u64>], votes: &BTreeMap<u64, LeaderId>) -> Opt
 }
 
 impl ReversionCheck {
-    /// Begins a recovery, or moves the beginning of the current one to now. An intact log needs none of the steps.
-    pub(super) async fn begin_recovery(&self, is_log_intact: bool, witnessed_writes: u64) {
+    /// Begins a recovery, or moves the beginning of the current one to now. An intact log needs none of the steps. `signed_ms` is the
+    /// time of a verified watermark, or zero.
+    pub(super) async fn begin_recovery(&self, is_log_intact: bool, witnessed_writes: u64, signed_ms: u64) {
         let client = &self.client;
         let fence = &client.fence;
         let current = *fence.recovery.borrow();
@@ -164,7 +166,8 @@ impl ReversionCheck {
             RecoveryStage::Waiting
         };
         let known_writes = self.store.guard_writes().max(witnessed_writes);
-        let recovery = Recovery::new(stage, client.env.clock.unix_ms(), known_writes);
+        let began_ms = client.env.clock.unix_ms().max(signed_ms).max(current.map_or(0, |current| current.began_ms));
+        let recovery = Recovery::new(stage, began_ms, known_writes);
         fence.recovery.send_replace(Some(recovery));
         // A store that has failed stops the group.
         self.store.save_guard_writes(&client.identity, recovery.guard_writes).await.ok();
@@ -181,7 +184,7 @@ impl ReversionCheck {
         let mut seen = Seen::default();
         self.survey(&mut seen).await;
         loop {
-            self.begin_recovery(false, seen.guard.unwrap_or_default()).await;
+            self.begin_recovery(false, seen.guard.unwrap_or_default(), seen.signed_ms).await;
             let began = client.env.clock.monotonic();
             let began_ms = client.env.clock.unix_ms();
             let before = seen;

@@ -244,7 +244,7 @@ impl ReversionCheck {
         }
         if found < stored {
             tracing::warn!(group = %client.group, "the signing guard lacks writes that this node has made");
-            self.begin_recovery(true, stored).await;
+            self.begin_recovery(true, stored, 0).await;
         }
         // The caller may have been cancelled.
         checked.send(()).ok();
@@ -304,7 +304,7 @@ impl ReversionCheck {
             // A witness could return the watermark that it has just received.
             let is_echo = (mark.run, mark.index) == (own.run, index);
             if !is_echo && is_forgotten && self.is_own(query, &mark) {
-                return self.begin_recovery(false, 0).await;
+                return self.begin_recovery(false, 0, mark.signed_ms().unwrap_or_default()).await;
             }
         }
     }
@@ -442,6 +442,22 @@ mod tests {
             assert_eq!(later_stage(&group).await == Some(RecoveryStage::Done), !is_copy);
             assert_eq!(*group.reverted().borrow(), Some(is_copy));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reverted_clock_does_not_date_a_recovery_before_the_latest_watermark() {
+        let world = World::steady(LATENCY);
+        let [(_leader, witness), (group, _), _third] = three(&world, &Told::default()).await;
+        let began_ms = || group.recovery().borrow().map(|recovery| recovery.began_ms);
+        let signed_ms = group.0.env.clock.unix_ms() + 3_600_000;
+        leave_watermark(&group, &witness, Query::GuardWatermark, 6, signed_ms).await;
+        assert!(group.check_guard(watch::Sender::new(5).subscribe()).await);
+        assert_eq!(began_ms(), Some(signed_ms));
+        // A later one turns up during the recovery.
+        tokio::time::sleep(EXCHANGE_INTERVAL).await;
+        leave_watermark(&group, &witness, Query::GuardWatermark, 7, signed_ms + 1_000).await;
+        assert_eq!(later_stage(&group).await, Some(RecoveryStage::Done));
+        assert_eq!(began_ms(), Some(signed_ms + 1_000));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! Rule 7: a guard that has [reverted](eigenshift_consensus::Group::recovery) stores the time at which its recovery began, the *cutoff*.
 //! The node gives no new answer to a question that it could have signed by then.
 //!
-//! The cutoff rests on the node's own clock and endpoint. The ledger cannot make a question look newer: an event's block is fixed, a slot
-//! has its start, and a request with another reference block is another question.
+//! The cutoff rests on the node's own clock, watermarks and endpoint. The ledger cannot make a question look newer: an event's block is
+//! fixed, a slot has its start, and a request with another reference block is another question.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
