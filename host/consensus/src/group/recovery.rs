@@ -4,7 +4,7 @@
 //! 1. It neither votes, campaigns nor acknowledges. It waits until its forgotten votes have been counted, or have lapsed.
 //! 2. It asks the other voters for their votes. A majority of intact voters overlaps every quorum that this node was part of, so their
 //!    votes bound all leaders that it has helped to elect. From then on it follows leaders from that bound on.
-//! 3. It votes again once it has applied an entry of such a leader, and all that the leader had committed.
+//! 3. It votes again once it has applied an entry of such a leader, all that the leader had committed, and all that its watermarks cover.
 //!
 //! Meanwhile it leaves no watermarks, and watches those that the witnesses hold. One that was signed after the recovery began proves that
 //! a copy of the node is running. Each start repeats an unfinished recovery from step 1, because that state may be from a backup too.
@@ -197,7 +197,7 @@ impl ReversionCheck {
             let applied = tokio::select! {
                 biased;
                 () = advancing => None,
-                applied = self.catch_up() => Some(applied),
+                applied = self.catch_up(before.log) => Some(applied),
             };
             self.survey(&mut seen).await;
             if let Some(applied) = applied
@@ -207,7 +207,7 @@ impl ReversionCheck {
             {
                 client.fence.set_stage(RecoveryStage::Done);
                 tracing::info!(group = %client.group, "this node has recovered from the reversion of its log");
-                return Some(applied.max(seen.log.unwrap_or_default()));
+                return Some(applied);
             }
             // Otherwise the watermark is an old one that a witness has withheld, or that of a copy of release 0.5. Begin again.
             // One from the future shows only that this node's clock has reverted too.
@@ -236,7 +236,8 @@ impl ReversionCheck {
     }
 
     /// Takes all steps. Returns the index of an applied entry that covers everything which this node has helped to commit.
-    async fn catch_up(&self) -> u64 {
+    /// `witnessed` is the log's highest watermark: the leader may understate its commit index.
+    async fn catch_up(&self, witnessed: Option<u64>) -> u64 {
         let clock = &self.client.env.clock;
         let bound = self.find_leader().await;
         // The leader's entries reach this node now, and no copy. One that has received earlier entries still has to report them.
@@ -245,7 +246,8 @@ impl ReversionCheck {
         loop {
             target = target.min(self.heartbeater.claimed_commit().unwrap_or(u64::MAX));
             let applied = self.raft.metrics().borrow_watched().last_applied.map(LogIdRecord::from);
-            if let Some(applied) = applied.filter(|id| (id.term, id.node) >= bound && id.index >= target) {
+            let min_index = target.max(witnessed.unwrap_or_default());
+            if let Some(applied) = applied.filter(|id| (id.term, id.node) >= bound && id.index >= min_index) {
                 return applied.index;
             }
             clock.sleep(POLL_INTERVAL).await;

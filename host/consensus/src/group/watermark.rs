@@ -375,12 +375,23 @@ mod tests {
 
     /// Sends a member's guard watermark of another run, with the signature for `signed_as`. Returns the count that the witness had.
     async fn leave_watermark(group: &Group, witness: &Peer, signed_as: Query, count: u64, unix_ms: u64) -> Option<u64> {
+        send_watermark(group, witness, Query::GuardWatermark, signed_as, count, unix_ms).await
+    }
+
+    async fn send_watermark(
+        group: &Group,
+        witness: &Peer,
+        sent_as: Query,
+        signed_as: Query,
+        count: u64,
+        unix_ms: u64,
+    ) -> Option<u64> {
         let client = &group.0.client;
         let index = Some(count);
         let run = stamped(B256::ZERO, unix_ms);
         let key = NodeKey::from_seed(&[u8::try_from(group.node().0).unwrap(); 32]);
         let signature = key.sign(&message(signed_as, &client.identity, index, run));
-        let call = Query::GuardWatermark.with(frame::canonical(&Watermark { index, run, signature }).into());
+        let call = sent_as.with(frame::canonical(&Watermark { index, run, signature }).into());
         let reply = client.call(witness.node, &witness.clone().into(), Lane::Application, call, REPLY_TIMEOUT).await;
         let Ok(CallReply::Ask(reply)) = reply else { panic!("no watermark: {reply:?}") };
         frame::from_canonical::<Option<Watermark>>(&reply).unwrap()?.index
@@ -458,6 +469,20 @@ mod tests {
         leave_watermark(&group, &witness, Query::GuardWatermark, 7, signed_ms + 1_000).await;
         assert_eq!(later_stage(&group).await, Some(RecoveryStage::Done));
         assert_eq!(began_ms(), Some(signed_ms + 1_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_recovery_lasts_until_the_log_reaches_its_watermark_whatever_the_leader_calls_committed() {
+        let world = World::steady(LATENCY);
+        let [(leader, witness), (group, _), _third] = three(&world, &Told::default()).await;
+        let withheld = 10;
+        let index = leader.applied_index().borrow().unwrap() + withheld;
+        send_watermark(&group, &witness, Query::Watermark, Query::Watermark, index, 0).await;
+        assert_eq!(later_stage(&group).await, Some(RecoveryStage::CatchingUp));
+        for _ in 0..withheld {
+            leader.propose(Bytes::from_static(b"entry")).await.unwrap();
+        }
+        assert_eq!(later_stage(&group).await, Some(RecoveryStage::Done));
     }
 
     #[tokio::test(start_paused = true)]
