@@ -186,8 +186,8 @@ impl EthereumChain {
             MIN_CAP.. => Some(self.read_receipts(filter, block).await?),
             _ if prefers_receipts => match self.block_receipts(filter, block).await? {
                 Ok(logs) => Some(logs),
-                Err(Error::Unavailable(_)) => Some(self.read_receipts(filter, block).await?),
-                Err(_) => None,
+                Err(Error::Refused { .. } | Error::TooLarge { .. }) => None,
+                Err(_) => Some(self.read_receipts(filter, block).await?),
             },
             _ => None,
         };
@@ -239,18 +239,18 @@ impl EthereumChain {
         }
     }
 
-    /// The inner error is the endpoints' refusal of `eth_getBlockReceipts`. It is [`Error::Unavailable`] if a retry may succeed.
+    /// The inner error says why `eth_getBlockReceipts` has returned no receipts. Other methods may still work.
     async fn block_receipts(&self, filter: &Query, block: BlockRef) -> Result<Result<Vec<EventLog>, Error>, Error> {
         let _permit = self.receipt_reads.acquire().await;
         let (endpoint, reply) =
             self.transport.request::<_, Option<Vec<ReceiptLogs>>>(BLOCK_RECEIPTS, [block.hash]).await;
         let receipts = match reply {
+            Ok(Some(receipts)) => receipts,
             Ok(None) => return Ok(Err(Error::Unavailable(format!("it lacks the receipts of block {}", block.number)))),
-            Err(error) if is_request_at_fault(&error) => return Ok(Err(request_error(error))),
-            reply => reply.map_err(request_error)?,
+            Err(error) => return Ok(Err(request_error(error))),
         };
         let mut selection = Selection::default();
-        receipts.into_iter().flatten().try_for_each(|receipt| selection.add(filter, block, receipt))?;
+        receipts.into_iter().try_for_each(|receipt| selection.add(filter, block, receipt))?;
         self.finish(filter, block, selection, endpoint).await.map(Ok)
     }
 

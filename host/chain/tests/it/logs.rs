@@ -34,6 +34,8 @@ struct Server {
     is_thorough: bool,
     /// Changes the reply to `eth_getBlockReceipts`.
     receipts_fault: Fault,
+    /// A proxy replies to that method with this HTTP status.
+    receipts_status: Option<u16>,
     /// Blocks whose bloom matches without an event.
     false_positives: Vec<u64>,
     methods: Arc<Mutex<Vec<String>>>,
@@ -57,6 +59,7 @@ impl Server {
             fault,
             is_thorough: false,
             receipts_fault: Ok,
+            receipts_status: None,
             false_positives: Vec::new(),
             methods: Arc::default(),
         }
@@ -97,6 +100,9 @@ impl Server {
 
     fn reply(&self, method: &str, params: &Value) -> Reply {
         self.methods.lock().push(method.to_owned());
+        if let Some(status) = self.receipts_status.filter(|_| method == "eth_getBlockReceipts") {
+            return Reply::Status(status, "<html>".to_owned());
+        }
         let first = &params[0];
         let outcome = match method {
             "eth_getBlockByNumber" if first == "latest" => Ok(self.header(self.head)),
@@ -280,6 +286,17 @@ async fn receipts_that_are_throttled_or_incomplete_confirm_nothing() {
         read(&connect(&[&wrong]).await, Reader::Step, 9_980, HEAD).await.unwrap_err();
         let both = connect(&[&wrong, &Server::new(&wrong.events, Ok)]).await;
         assert_eq!(read(&both, Reader::Step, 9_980, HEAD).await, Ok(wrong.positions()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_that_fails_only_block_receipts_stops_no_read() {
+    for (status, count) in [(403, 1), (403, 10), (504, 1), (504, 10)] {
+        let server = Server { receipts_status: Some(status), ..Server::new(&[(9_990, count)], Ok) };
+        for reader in [Reader::Scan, Reader::Plugin, Reader::Step] {
+            let logs = read(&connect(&[&server]).await, reader, 9_980, HEAD).await;
+            assert_eq!(logs, Ok(server.positions()), "status {status}, {reader:?}");
+        }
     }
 }
 
