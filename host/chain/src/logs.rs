@@ -13,7 +13,11 @@ const CONCURRENT_FILTERS: usize = 4;
 /// What an event counts besides its topics and data.
 const EVENT_BYTES: usize = 128;
 /// The limit for a single block, which a scan or a step can neither split nor skip. A block of 60 million gas holds a third of it.
-const MAX_BLOCK_BYTES: usize = 64 << 20;
+pub(crate) const MAX_BLOCK_BYTES: usize = 64 << 20;
+
+pub(crate) const fn event_bytes(topics: usize, data_bytes: usize) -> usize {
+    EVENT_BYTES + 32 * topics + data_bytes
+}
 
 /// What [`Chain::read_logs`](crate::Chain::read_logs) reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +51,7 @@ impl LogQuery {
     /// The bytes that an event counts toward `max_bytes`.
     #[must_use]
     pub fn bytes_of(log: &EventLog) -> usize {
-        EVENT_BYTES + 32 * log.topics.len() + log.data.len()
+        event_bytes(log.topics.len(), log.data.len())
     }
 
     pub(crate) const fn empty_set(&self) -> LogSet {

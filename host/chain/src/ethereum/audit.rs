@@ -23,7 +23,7 @@ use super::convert::{self, request_error};
 use super::logs::{Fetched, MIN_CAP};
 use super::replies::{BLOCK_RECEIPTS, GET_LOGS, is_request_at_fault};
 use super::scans::Query;
-use crate::logs::LogSet;
+use crate::logs::{LogSet, MAX_BLOCK_BYTES, event_bytes};
 use crate::{Error, Header, LogQuery};
 
 const RECENT_BLOCKS: u64 = 64;
@@ -66,6 +66,7 @@ struct ReceiptLogs {
 #[derive(Default)]
 struct Selection {
     logs: Vec<RpcLog>,
+    bytes: usize,
     bloom: Bloom,
 }
 
@@ -78,6 +79,11 @@ impl Selection {
             }
             self.bloom.accrue_log(&log.inner);
             if filter.selects(log.address(), log.topic0()) {
+                // The endpoint chooses how many receipts the block has.
+                self.bytes += event_bytes(log.inner.data.topics().len(), log.inner.data.data.len());
+                if self.bytes > MAX_BLOCK_BYTES {
+                    return Err(Error::TooLarge { max: MAX_BLOCK_BYTES, unit: "bytes of events" });
+                }
                 self.logs.push(log);
             }
         }
@@ -301,4 +307,23 @@ fn digest<'a>(logs: impl IntoIterator<Item = &'a EventLog>) -> B256 {
         hasher.update((log.address, log.tx, log.index, log.topics.clone(), log.data.clone()).abi_encode());
     }
     hasher.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::{Address, Log};
+
+    use super::*;
+
+    #[test]
+    fn the_receipts_of_one_block_take_bounded_memory() {
+        let block = BlockRef { number: 1, hash: B256::ZERO };
+        let filter = Query { addresses: BTreeSet::new(), topics0: BTreeSet::new(), from: 1, to: 1 };
+        let inner = Log::new_unchecked(Address::ZERO, Vec::new(), vec![0_u8; MAX_BLOCK_BYTES / 64].into());
+        let log = RpcLog { inner, block_hash: Some(block.hash), ..RpcLog::default() };
+        let mut selection = Selection::default();
+        let added = (0..64).try_for_each(|_| selection.add(&filter, block, ReceiptLogs { logs: vec![log.clone()] }));
+        assert!(matches!(added, Err(Error::TooLarge { .. })), "{added:?}");
+        assert_eq!(selection.logs.len(), 63);
+    }
 }
