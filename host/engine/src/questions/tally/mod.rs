@@ -56,6 +56,15 @@ struct Summary {
     /// The cursor may move up to the first block that was not read, and up to the first question that is not accounted for.
     unread: Position,
     hold: Option<Position>,
+    /// The [`contracts`] at that time.
+    covered: BTreeSet<Address>,
+}
+
+impl Summary {
+    /// The first position that was not read for all of `contracts`. A plugin version adds its own once it is loaded and active.
+    fn unread_for(&self, contracts: &BTreeSet<Address>) -> Position {
+        if contracts.is_subset(&self.covered) { self.unread } else { Position::default() }
+    }
 }
 
 #[derive(Default)]
@@ -107,8 +116,9 @@ pub(super) async fn limit(queue: &Queue, target: Position) -> Position {
         return target;
     }
     let limits = || {
+        let contracts = contracts(ctx);
         let summary = tally.summary.borrow();
-        (summary.unread, summary.hold.unwrap_or(target))
+        (summary.unread_for(&contracts), summary.hold.unwrap_or(target))
     };
     match limits() {
         (unread, hold) if unread < target.min(hold) => tally.refresh(ctx, Duration::ZERO).await,
@@ -218,7 +228,7 @@ pub(crate) async fn run(queue: Arc<Queue>, file: JsonFile) {
         watched.retain(|contract, _| contracts.contains(contract));
         let before = stored.clone();
         let mut outcome = Ok(());
-        for contract in contracts {
+        for &contract in &contracts {
             let known = watched.entry(contract).or_default();
             let has_more = Box::pin(known.round(&queue, contract, stored.get(&contract).copied())).await;
             match has_more {
@@ -239,6 +249,7 @@ pub(crate) async fn run(queue: Arc<Queue>, file: JsonFile) {
             contracts: watched.values().filter_map(|known| known.status.clone()).collect(),
             unread: watched.values().map(|known| known.unread).min().unwrap_or_default(),
             hold: watched.values().filter_map(|known| known.hold).min(),
+            covered: contracts,
         });
         if stored != before
             && let Err(error) = file.write(&stored).await
@@ -247,5 +258,17 @@ pub(crate) async fn run(queue: Arc<Queue>, file: JsonFile) {
         }
         ctx.env.clock.sleep(ctx.timeouts.tick).await;
         ctx.env.timeout(delay, tally.wake.notified()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cursor_waits_for_a_contract_that_the_last_round_did_not_know() {
+        let contracts = |count: u8| -> BTreeSet<Address> { (0..count).map(Address::repeat_byte).collect_tree() };
+        let summary = Summary { unread: Position::start_of(90), covered: contracts(2), ..Summary::default() };
+        assert_eq!([1, 2, 3].map(|count| summary.unread_for(&contracts(count)).block), [90, 90, 0]);
     }
 }
