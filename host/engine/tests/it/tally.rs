@@ -33,6 +33,8 @@ struct Endpoint {
     /// The first block whose state it has, and the first whose logs it has.
     first_state: u64,
     first_logs: u64,
+    /// The number of a request that it throttles, if that is a call.
+    throttled: Option<usize>,
     requests: AtomicUsize,
 }
 
@@ -63,6 +65,7 @@ impl Endpoint {
             has_overrides: true,
             first_state: 0,
             first_logs: 0,
+            throttled: None,
             requests: AtomicUsize::new(0),
         }
     }
@@ -136,6 +139,9 @@ impl Chain for Endpoint {
 
     async fn call(&self, _: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
         self.note_request();
+        if self.throttled == Some(self.requests.load(Ordering::Relaxed)) {
+            return Err(Error::Unavailable("slow down".to_owned()));
+        }
         self.output(&data, at)
     }
 
@@ -208,6 +214,13 @@ async fn the_counts_need_neither_state_overrides_nor_old_state_nor_all_logs() {
         let counts = [tally.asked, tally.answered, tally.open, tally.expired, tally.unchecked];
         assert_eq!(counts, [200, 195, 3, 2, 0], "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_rate_limit_leaves_old_questions_unchecked_instead_of_failing_the_first_count() {
+    let (tally, _) = Endpoint { has_overrides: false, throttled: Some(50), ..Endpoint::of_200() }.tally().await;
+    assert_eq!([tally.asked, tally.open, tally.expired], [200, 3, 1]);
+    assert!(tally.unchecked > 0 && tally.answered + tally.unchecked == 196, "{tally:?}");
 }
 
 async fn assert_a_million_questions_take_few_requests(has_overrides: bool) {

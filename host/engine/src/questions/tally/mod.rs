@@ -36,7 +36,7 @@ use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 use crate::util::json_file::JsonFile;
 use book::Checkpoint;
-use reader::Reader;
+use reader::{Reader, Search};
 
 const MAX_CONTRACTS: usize = 8;
 /// How long a caller waits for a new round. The round goes on without it.
@@ -134,7 +134,7 @@ pub(super) async fn limit(queue: &Queue, target: Position) -> Position {
 pub async fn count_questions(chain: &dyn Chain, contract: Address) -> Result<Option<TallyStatus>, Error> {
     let head = *chain.heads().borrow();
     let Some(count) = Reader::probe(chain, contract, head).await? else { return Ok(None) };
-    let mut reader = Reader::open(chain, contract, head, count, None).await?;
+    let mut reader = Reader::open(chain, contract, head, count, None, &mut Search::default()).await?;
     while reader.update(chain).await? {
         reader.confirm(chain, |_| true).await?;
         if !reader.book.prune() {
@@ -159,6 +159,7 @@ fn contracts(ctx: &AvsContext) -> BTreeSet<Address> {
 #[derive(Default)]
 struct Watched {
     reader: Option<Reader>,
+    search: Search,
     /// `State::activations` when the causes were found.
     activations: u64,
     /// None until a round has shown that the contract is an `AvsBase`.
@@ -183,7 +184,7 @@ impl Watched {
             };
             self.unread = Position::default();
             self.status.get_or_insert_with(|| TallyStatus { contract, ..TallyStatus::default() });
-            self.reader.insert(Reader::open(chain, contract, head, count, stored).await?)
+            self.reader.insert(Reader::open(chain, contract, head, count, stored, &mut self.search).await?)
         };
         if !reader.update(chain).await? {
             self.reader = None;

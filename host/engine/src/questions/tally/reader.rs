@@ -40,6 +40,30 @@ pub(super) struct Reader {
     pager: Pager,
 }
 
+/// The search for the first question within the response window. That may take hundreds of requests, so a retry continues it.
+#[derive(Default)]
+pub(super) struct Search {
+    /// No question of the window precedes it.
+    block: u64,
+    pager: Pager,
+}
+
+impl Search {
+    /// Returns the index of the first question from `self.block` through the block `to`.
+    async fn first_index(&mut self, chain: &dyn Chain, feed: &Feed, to: u64) -> Result<Option<u32>, Error> {
+        while self.block <= to {
+            let page = self.pager.read_retained(chain, feed, Position::start_of(self.block), to).await?;
+            let mut logs = page.events.iter().map(|event| &event.log);
+            if let Some(asked) = logs.find_map(|log| Asked::decode_raw_log(log.topics.iter().copied(), &log.data).ok())
+            {
+                return Ok(Some(asked.index));
+            }
+            self.block = page.last_block.saturating_add(1);
+        }
+        Ok(None)
+    }
+}
+
 impl Reader {
     /// The count of a contract's questions. None if it is not an `AvsBase`.
     pub async fn probe(chain: &dyn Chain, contract: Address, head: Header) -> Result<Option<u32>, Error> {
@@ -56,6 +80,7 @@ impl Reader {
         head: Header,
         count: u32,
         stored: Option<Checkpoint>,
+        search: &mut Search,
     ) -> Result<Self, Error> {
         let filter = EventFilter { address: contract, topics0: vec![Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH] };
         let feed = Feed { filters: vec![filter], ..Feed::default() };
@@ -65,8 +90,9 @@ impl Reader {
                 let margin = 2 * RESCAN.blocks(chain.pace());
                 Checkpoint { block: head.block.number.saturating_sub(margin), ..Checkpoint::default() }
             }
-            None => Box::pin(first_checkpoint(chain, contract, &feed, head, count)).await?,
+            None => Box::pin(first_checkpoint(chain, contract, &feed, head, count, search)).await?,
         };
+        *search = Search::default();
         let candidate = (head, settled);
         Ok(Self { contract, book: Book::new(settled), head, settled, candidate, feed, pager: Pager::default() })
     }
@@ -182,27 +208,22 @@ async fn first_checkpoint(
     feed: &Feed,
     head: Header,
     count: u32,
+    search: &mut Search,
 ) -> Result<Checkpoint, Error> {
     let lookback = window(chain, contract, head).await?.min(MAX_LOOKBACK_SECONDS);
     let Some(time) = head.timestamp.checked_sub(lookback + 1) else { return Ok(Checkpoint::default()) };
     let Some(before) = boundary(chain, time, None, head).await?.before else { return Ok(Checkpoint::default()) };
-    let mut block = before.block.number + 1;
-    let mut index = match try_call(chain, contract, countCall {}, before.block.hash).await {
-        Ok(earlier) => Some(earlier.unwrap_or_default()),
+    search.block = search.block.max(before.block.number + 1);
+    let (block, index) = match try_call(chain, contract, countCall {}, before.block.hash).await {
+        Ok(earlier) => (before.block.number + 1, earlier.unwrap_or_default()),
         // The endpoint has pruned that state, so the first event must do.
-        Err(Error::UnknownBlock(_) | Error::Refused { .. }) => None,
+        Err(Error::UnknownBlock(_) | Error::Refused { .. }) => {
+            let first = search.first_index(chain, feed, head.block.number).await?;
+            (search.block, first.unwrap_or(count))
+        }
         Err(error) => return Err(error),
     };
-    let mut pager = Pager::default();
-    while index.is_none() && block <= head.block.number {
-        let page = pager.read_retained(chain, feed, Position::start_of(block), head.block.number).await?;
-        let mut logs = page.events.iter().map(|event| &event.log);
-        index = logs.find_map(|log| Some(Asked::decode_raw_log(log.topics.iter().copied(), &log.data).ok()?.index));
-        if index.is_none() {
-            block = page.last_block.saturating_add(1);
-        }
-    }
-    let index = index.unwrap_or(count).min(count);
+    let index = index.min(count);
     let mut checkpoint = Checkpoint { block, index, expired: 0, unchecked: index };
     for (_, is_answered) in answers(chain, contract, (0..index).rev(), MAX_HISTORY_REQUESTS, None).await? {
         checkpoint.unchecked -= 1;
@@ -212,7 +233,7 @@ async fn first_checkpoint(
 }
 
 /// Calls `isAnswered` for as many of `indexes` as `max_requests` allow, after the block `at`, or else after the newest.
-/// Without state overrides, each takes a request.
+/// Without state overrides, each takes a request. A failure ends the list, so that a rate limit cannot discard every attempt.
 async fn answers(
     chain: &dyn Chain,
     contract: Address,
@@ -233,9 +254,111 @@ async fn answers(
             }
         }
         for index in batch.into_iter().take(max_requests - requests) {
-            answers.push((index, try_call(chain, contract, isAnsweredCall { index }, at()).await? == Some(true)));
+            match try_call(chain, contract, isAnsweredCall { index }, at()).await {
+                Ok(reply) => answers.push((index, reply == Some(true))),
+                Err(error) if answers.is_empty() => return Err(error),
+                Err(_) => break,
+            }
         }
         break;
     }
     Ok(answers)
+}
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use eigenshift_chain::avs_base::Question;
+    use eigenshift_chain::{LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
+    use eigenshift_types::{BlockRef, Bytes, EventLog, U256};
+    use futures::executor::block_on;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    const ASKED_IN: u64 = 1_000;
+
+    /// An endpoint that drops the connection for a range of more than 100 blocks.
+    struct Narrow;
+
+    #[async_trait]
+    impl Chain for Narrow {
+        async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+            if filter.to - filter.from >= 100 {
+                return Err(Error::Unavailable("connection reset".to_owned()));
+            }
+            let (topics, data) = Asked { index: 7, question: Question::default() }.encode_log_data().split();
+            let block = BlockRef { number: ASKED_IN, hash: B256::ZERO };
+            let log = EventLog { address: Address::ZERO, topics, data, block, tx: B256::ZERO, index: 0 };
+            Ok(if filter.matches(&log) { vec![log] } else { Vec::new() })
+        }
+
+        fn chain_id(&self) -> u64 {
+            unreachable!()
+        }
+
+        fn heads(&self) -> watch::Receiver<Header> {
+            unreachable!()
+        }
+
+        async fn head(&self) -> Result<Header, Error> {
+            unreachable!()
+        }
+
+        async fn finalized(&self) -> Result<Header, Error> {
+            unreachable!()
+        }
+
+        async fn header_by_number(&self, _: u64) -> Result<Option<Header>, Error> {
+            unreachable!()
+        }
+
+        async fn header_by_hash(&self, _: B256) -> Result<Option<Header>, Error> {
+            unreachable!()
+        }
+
+        async fn call(&self, _: Address, _: Bytes, _: B256) -> Result<Bytes, Error> {
+            unreachable!()
+        }
+
+        async fn run_code(&self, _: Bytes, _: Bytes, _: B256) -> Result<Bytes, Error> {
+            unreachable!()
+        }
+
+        async fn transaction_count(&self, _: Address) -> Result<u64, Error> {
+            unreachable!()
+        }
+
+        async fn balance(&self, _: Address) -> Result<U256, Error> {
+            unreachable!()
+        }
+
+        async fn prepare(
+            &self,
+            _: &dyn Signer,
+            _: &TransactionRequest,
+            _: u64,
+            _: u32,
+        ) -> Result<SignedTransaction, Error> {
+            unreachable!()
+        }
+
+        async fn send(&self, _: &SignedTransaction) -> Result<(), Error> {
+            unreachable!()
+        }
+
+        async fn receipt(&self, _: B256) -> Result<Option<Receipt>, Error> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn retries_continue_the_search_for_the_first_question() {
+        let filter = EventFilter { address: Address::ZERO, topics0: vec![Asked::SIGNATURE_HASH] };
+        let feed = Feed { filters: vec![filter], ..Feed::default() };
+        let mut search = Search::default();
+        let found = (0..20).find_map(|_| block_on(search.first_index(&Narrow, &feed, 2 * ASKED_IN)).ok());
+        assert_eq!(found, Some(Some(7)));
+        assert!(search.block <= ASKED_IN);
+    }
 }
