@@ -16,6 +16,8 @@ use crate::error::RelayError;
 /// The bound of one read, and of the cached questions. A single block may exceed it.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_READ_BLOCKS: u64 = 2_000;
+/// How many blocks, up to its bound, a [`LogQuery`] checks for omitted events.
+const AUDITED_BLOCKS: u64 = 64;
 const NEW_CHAIN_BLOCKS: u64 = 128;
 const MAX_LOCATIONS: usize = 16_384;
 /// A webhook takes one answer at a time.
@@ -167,8 +169,9 @@ impl Answers {
         };
         if self.found.is_empty() && self.unread.block <= finalized.number {
             let unread = self.unread;
-            let range = move |span: u64| (unread.block, finalized.number.min(unread.block.saturating_add(span - 1)));
-            let (logs, _, to) = self.read(&ALL_EVENTS, finalized, range).await?;
+            let bound = self.next_bound(finalized).await?;
+            let range = move |span: u64| (unread.block, bound.number.min(unread.block.saturating_add(span - 1)));
+            let (logs, _, to) = self.read(&ALL_EVENTS, bound, range).await?;
             self.found.extend(answers_in(&logs)?.into_iter().filter(|answer| answer.position >= unread));
             self.unread = Position { block: to.saturating_add(1), log: 0 };
         }
@@ -184,6 +187,21 @@ impl Answers {
             }
         }
         Ok(self.unread.block <= finalized.number)
+    }
+
+    /// Returns the last block of the next read. A cursor never returns, so each block must be among those that a read audits.
+    async fn next_bound(&self, finalized: BlockRef) -> Result<BlockRef, Error> {
+        let number = self.unread.block.saturating_add(AUDITED_BLOCKS - 1);
+        if number >= finalized.number {
+            return Ok(finalized);
+        }
+        let missing = || Error::Unavailable(format!("the endpoint does not have block {number}"));
+        let header = self.home.chain.header_by_number(number).await?.ok_or_else(missing)?;
+        // After a failover, the header may be from an endpoint that has stopped on another fork.
+        if !self.home.chain.is_canonical(finalized).await? {
+            return Err(Error::UnknownBlock(finalized.hash));
+        }
+        Ok(header.block)
     }
 
     /// Searches backwards, at most through the contract's response window: indices rise with the blocks. `Certified` is no help here,
@@ -212,7 +230,7 @@ impl Answers {
     async fn read(
         &mut self,
         topics: &[B256],
-        finalized: BlockRef,
+        bound: BlockRef,
         range: impl Fn(u64) -> (u64, u64) + Send,
     ) -> Result<(Vec<EventLog>, u64, u64), Error> {
         loop {
@@ -220,8 +238,7 @@ impl Answers {
             let filter = EventFilter { address: self.home.contract, topics0: topics.to_vec() };
             let mut query = LogQuery::new(vec![filter], from, to);
             query.max_bytes = MAX_BYTES;
-            // A cursor never returns, so an omitted event would be lost.
-            query.bound = Some(finalized);
+            query.bound = Some(bound);
             query.is_permanent = true;
             let logs = match self.home.chain.read_logs(&query).await {
                 Err(Error::TooLarge { .. }) if from < to => {

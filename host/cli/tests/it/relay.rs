@@ -15,12 +15,15 @@ use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil::development_wallet;
 use eigenshift_chain::{Chain, LogFilter, TransactionRequest};
 use eigenshift_node::local::setup;
+use eigenshift_testing::chain::endpoint::{Reply, serve};
 use eigenshift_testing::nodes::{Anvil, Testbed};
 use eigenshift_testing::process::{Finished, Running, finish, free_port};
 use eigenshift_testing::setup::webhook_modules;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{root, targets};
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
 use crate::program::eigenshift;
 
@@ -353,6 +356,41 @@ async fn feature_neither_a_size_limit_nor_a_missing_question_blocks_a_webhook() 
         expected.insert("omitted".to_owned(), json!(omitted));
         assert_eq!(pair[1].1, Value::Object(expected));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs npm"]
+async fn feature_an_endpoint_that_omits_an_old_answer_holds_the_cursor() {
+    let world = World::start().await;
+    let questions = world.ask(1).await;
+    world.testbed.chain_node.rpc("anvil_mine", json!([70])).unwrap();
+    let answered_in = world.answer(&questions[0]).await;
+    world.testbed.chain_node.rpc("anvil_mine", json!([200])).unwrap();
+    let chain = world.testbed.chain.clone();
+    let forgetful = serve(None, move |method, params| {
+        if method == "eth_getLogs" && !params[0]["address"].is_null() {
+            return Reply::Result(json!([]));
+        }
+        let params = if params.is_null() { json!([]) } else { params.clone() };
+        match block_in_place(|| Handle::current().block_on(chain.raw_request(method, params))) {
+            Ok(result) => Reply::Result(result),
+            Err(error) => Reply::Error(json!({"code": -32000, "message": error.to_string()})),
+        }
+    });
+    let forgetful = format!("rpc = ['http://{}']", forgetful.await);
+    let start = format!("from-block = {}", answered_in - 10);
+    world.configure("relay", "squares.toml", &start, &["shop"]);
+    let honest = std::fs::read_to_string(world.path("relay.toml")).unwrap();
+    let rpc = honest.lines().find(|line| line.starts_with("rpc")).unwrap();
+    world.write("relay.toml", &honest.replace(rpc, &forgetful));
+    let mut relay = world.run("relay");
+    let omitted = format!("omitted or altered an event of block {answered_in}");
+    relay.until(&world.path("relay.log"), "the relay notices", |said| said.contains(&omitted).then_some(()));
+    assert_eq!(relay.stop(), Some(0));
+
+    world.write("relay.toml", &honest);
+    let _relay = world.run("relay");
+    world.until_status("relay", "shop: 1 delivered").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
