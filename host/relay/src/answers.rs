@@ -22,7 +22,7 @@ const NEW_CHAIN_BLOCKS: u64 = 128;
 const MAX_LOCATIONS: usize = 16_384;
 /// A webhook takes one answer at a time.
 pub(crate) const WEBHOOK_QUEUE_BYTES: usize = 1 << 20;
-/// A mirror's answers stay in the queue until its chain has finalized them.
+/// A mirror's answers stay in the queue until its chain has finalized them, but without their content once they have a verdict.
 pub(crate) const MIRROR_QUEUE_BYTES: usize = 16 << 20;
 /// What a queued answer takes besides its byte strings: its struct, spare capacity, and a mirror's verdict.
 const ANSWER_BYTES: usize = 512;
@@ -116,6 +116,18 @@ fn answers_in(logs: &[EventLog]) -> Result<Vec<Found>, Error> {
     Ok(found)
 }
 
+/// Frees the content of the answers with a verdict. If a freed answer has lost its verdict, cuts the queue before it, and returns its position.
+fn release(queue: &mut Vec<Answer>, has_verdict: impl Fn(u32) -> bool) -> Option<Position> {
+    for answer in queue.iter_mut().filter(|answer| !answer.is_released && has_verdict(answer.index)) {
+        answer.question.request = Bytes::new();
+        answer.response = Bytes::new();
+        answer.certificate = None;
+        answer.is_released = true;
+    }
+    let lost = queue.iter().position(|answer| answer.is_released && !has_verdict(answer.index))?;
+    queue.split_off(lost).first().map(|answer| answer.position)
+}
+
 impl Answers {
     pub(crate) const fn new(home: Home, from: Position, max_queue_bytes: usize) -> Self {
         Self {
@@ -158,6 +170,14 @@ impl Answers {
         removed
     }
 
+    /// Keeps large answers from filling the queue while they wait for the destination's finality.
+    pub(crate) fn release(&mut self, has_verdict: impl Fn(u32) -> bool) {
+        if let Some(position) = release(&mut self.queue, has_verdict) {
+            self.found.clear();
+            self.unread = position;
+        }
+    }
+
     /// Reads at most one range of new blocks, and extends the queue. Returns whether more blocks are ready to be read.
     pub(crate) async fn fill(&mut self) -> Result<bool, RelayError> {
         let finalized = match self.home.chain.finalized().await {
@@ -181,7 +201,8 @@ impl Answers {
             let Some((index, block)) = self.found.front().map(|next| (next.index, next.block.number)) else { break };
             let question = self.question(index, block, finalized).await?;
             if let Some(Found { index, response, transaction, block, position, certificate }) = self.found.pop_front() {
-                let answer = Answer { index, question, response, transaction, block, position, certificate };
+                let answer =
+                    Answer { index, question, response, transaction, block, position, certificate, is_released: false };
                 usage.count(&answer);
                 self.queue.push(answer);
             }
@@ -295,10 +316,9 @@ mod tests {
         vec![log(tx, &Answered { index, response: Bytes::new() }), log(tx, &certified)]
     }
 
-    /// Returns how many such answers a mirror's queue takes.
-    fn capacity(request_bytes: usize, certificate: impl Fn() -> Certificate) -> usize {
-        let mut answer = Answer {
-            index: 0,
+    fn queued(index: u32, request_bytes: usize) -> Answer {
+        Answer {
+            index,
             question: Question {
                 index: 0,
                 createdBlock: 0,
@@ -310,9 +330,15 @@ mod tests {
             response: vec![0_u8; 32].into(),
             transaction: B256::ZERO,
             block: BlockRef::default(),
-            position: Position::default(),
+            position: Position { block: 7, log: index },
             certificate: None,
-        };
+            is_released: false,
+        }
+    }
+
+    /// Returns how many such answers a mirror's queue takes.
+    fn capacity(request_bytes: usize, certificate: impl Fn() -> Certificate) -> usize {
+        let mut answer = queued(0, request_bytes);
         let mut usage = Usage::default();
         let mut count = 0;
         while usage.bytes < MIRROR_QUEUE_BYTES {
@@ -339,6 +365,26 @@ mod tests {
         let proof = Bytes::from(vec![0_u8; 1024]);
         assert!(capacity(32, || Certificate::Single(proof.clone())) > 10_000);
         assert!(capacity(60 << 10, || Certificate::Single(proof.clone())) > 260);
+    }
+
+    #[test]
+    fn answers_that_wait_for_finality_take_no_capacity_for_their_content() {
+        let certificate = Some(Certificate::Single(vec![0_u8; 1024].into()));
+        let large = |index| Answer { certificate: certificate.clone(), ..queued(index, 60 << 10) };
+        let mut queue: Vec<Answer> = (0..300).map(large).collect();
+        assert_eq!(release(&mut queue, |index| index != 1), None);
+        assert_eq!(queue.remove(1), large(1));
+        let mut usage = Usage::default();
+        queue.iter().for_each(|answer| usage.count(answer));
+        assert_eq!(usage.bytes, 299 * ANSWER_BYTES);
+    }
+
+    #[test]
+    fn a_released_answer_that_loses_its_verdict_is_read_again_with_all_later_ones() {
+        let mut queue: Vec<Answer> = (0..5).map(|index| queued(index, 32)).collect();
+        assert_eq!(release(&mut queue, |index| index < 4), None);
+        assert_eq!(release(&mut queue, |index| index != 2), Some(Position { block: 7, log: 2 }));
+        assert_eq!(queue.iter().map(|answer| answer.index).collect::<Vec<_>>(), [0, 1]);
     }
 
     #[test]

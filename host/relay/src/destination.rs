@@ -29,6 +29,8 @@ pub struct Answer {
     pub position: Position,
     /// `None` unless the contract logs certificates.
     pub certificate: Option<Certificate>,
+    /// Whether request, response and certificate have been freed: see [`Destination::has_verdict`].
+    pub is_released: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,4 +79,10 @@ pub trait Destination: Send {
     /// was an outcome, after a second if there was none, and after a backoff if the call failed. The future may be dropped at any
     /// time, and `eigenshift relay skip` may remove the first answer between two calls.
     async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure>;
+
+    /// Whether an answer's outcome is known, and only waits for finality. Later calls get that answer without its content. If a reorg
+    /// removes the verdict, the answer is read again after that call.
+    fn has_verdict(&self, _index: u32) -> bool {
+        false
+    }
 }

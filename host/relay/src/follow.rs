@@ -161,6 +161,7 @@ impl Follower {
         };
         let destination = self.destination.insert(destination);
         let outcomes = destination.deliver(&self.answers.queue).await;
+        self.answers.release(|index| destination.has_verdict(index));
         Ok(match outcomes {
             Ok(_) if has_more_blocks && self.answers.queue.is_empty() => Step::Advanced,
             Ok(outcomes) if outcomes.is_empty() => Step::Idle,

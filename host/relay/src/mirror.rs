@@ -1,7 +1,7 @@
 //! Delivers answers to an `AvsMirror` on another chain.
 //!
 //! Each round judges answers at the destination's newest block, and sends the first undelivered ones. A verdict becomes an outcome when
-//! its block is finalized. A reorg clears the verdicts, so the next round resends. Only the contract keeps a hook from running twice.
+//! its block is finalized. A reorg removes the verdicts of its blocks, so a later round resends. Only the contract keeps a hook from running twice.
 
 mod proof;
 mod reverts;
@@ -88,6 +88,27 @@ pub(crate) enum MirrorError {
     NoSnapshot(u32),
 }
 
+/// By index, with the block at which each was reached. Invariant: those blocks are the newest of them, or its ancestors.
+type Verdicts = BTreeMap<u32, (BlockRef, Outcome)>;
+
+fn newest_block(verdicts: &Verdicts) -> Option<BlockRef> {
+    verdicts.values().map(|verdict| verdict.0).max()
+}
+
+/// Keeps the older verdicts. Otherwise one shallow reorg or lagging server in each finality period would keep all from becoming final.
+async fn remove_orphans<F>(verdicts: &mut Verdicts, is_canonical: impl Fn(BlockRef) -> F) -> Result<(), Error>
+where
+    F: Future<Output = Result<bool, Error>>,
+{
+    while let Some(block) = newest_block(verdicts) {
+        if is_canonical(block).await? {
+            break;
+        }
+        verdicts.retain(|_, verdict| verdict.0 != block);
+    }
+    Ok(())
+}
+
 pub(crate) struct Mirror {
     env: Env,
     chain: EthereumChain,
@@ -99,8 +120,8 @@ pub(crate) struct Mirror {
     first_index: u32,
     sender: Sender,
     reverts: Reverts,
-    /// By index, with the number of the block at which each was reached. Those blocks are `judged_at` or its ancestors.
-    verdicts: BTreeMap<u32, (u64, Outcome)>,
+    verdicts: Verdicts,
+    /// The head of the current round.
     judged_at: BlockRef,
     /// Monotonic time.
     next_note: Duration,
@@ -170,9 +191,10 @@ impl Mirror {
             header => header?.block.number,
         };
         let head = self.chain.head().await?.block;
-        if !self.chain.is_canonical(self.judged_at).await? {
-            self.verdicts.clear();
-        } else if head.number < self.judged_at.number {
+        let chain = &self.chain;
+        remove_orphans(&mut self.verdicts, move |block| chain.is_canonical(block)).await?;
+        let lacks_content = answers.iter().any(|answer| answer.is_released && !self.has_verdict(answer.index));
+        if lacks_content || newest_block(&self.verdicts).is_some_and(|block| block.number > head.number) {
             return Ok(Vec::new());
         }
         self.judged_at = head;
@@ -180,7 +202,7 @@ impl Mirror {
         self.verdicts.retain(|index, _| open.contains(index));
         let outcomes: Vec<Outcome> = answers
             .iter()
-            .map_while(|answer| self.verdicts.get(&answer.index).filter(|verdict| verdict.0 <= finalized))
+            .map_while(|answer| self.verdicts.get(&answer.index).filter(|verdict| verdict.0.number <= finalized))
             .map(|verdict| verdict.1.clone())
             .collect();
         if !outcomes.is_empty() {
@@ -206,7 +228,7 @@ impl Mirror {
     }
 
     fn judge(&mut self, index: u32, outcome: Outcome) {
-        self.verdicts.insert(index, (self.judged_at.number, outcome));
+        self.verdicts.insert(index, (self.judged_at, outcome));
     }
 
     /// Returns the index of the answer with which a delivery starts.
@@ -375,11 +397,23 @@ impl Destination for Mirror {
     async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure> {
         Ok(self.round(answers).await?)
     }
+
+    fn has_verdict(&self, index: u32) -> bool {
+        self.verdicts.contains_key(&index)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_reorg_removes_only_the_verdicts_of_its_own_blocks() {
+        let verdict = |number| (BlockRef { number, hash: B256::ZERO }, Outcome::Delivered);
+        let mut verdicts = Verdicts::from([(0, verdict(12)), (1, verdict(10)), (2, verdict(11)), (3, verdict(12))]);
+        remove_orphans(&mut verdicts, |block| std::future::ready(Ok(block.number <= 10))).await.unwrap();
+        assert_eq!(verdicts, Verdicts::from([(1, verdict(10))]));
+    }
 
     #[test]
     fn another_answer_with_the_same_index_is_no_delivery() {
