@@ -66,6 +66,14 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         return uint32(_numbers.atBlock(homeBlock));
     }
 
+    /// @notice Returns which keys have stake in a snapshot. A proof that omits the others as non-signers counts the same.
+    function hasStake(uint32 snapshot, uint256[2][] calldata keys) external view returns (bool[] memory found) {
+        found = new bool[](keys.length);
+        for (uint256 i = 0; i < keys.length; i++) {
+            found[i] = _snapshots[snapshot].stakes[keccak256(abi.encode(keys[i]))] != 0;
+        }
+    }
+
     /// @notice Always true. Operators register on another chain, and this contract cannot see them.
     function isRegistered(address) external pure returns (bool) {
         return true;

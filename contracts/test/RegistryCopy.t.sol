@@ -84,6 +84,21 @@ contract RegistryCopyTest {
         }
     }
 
+    function test_aProofCountsTheSameWithoutTheNonSignersThatHaveNoStake() public {
+        _change(10, 7, 0);
+        bytes memory padded = _proof(3, 3);
+        BN254.G1Point[] memory listed = abi.decode(padded, (OperatorRegistry.SignatureParams)).nonSignerPubkeys;
+        bool[] memory found = copy.hasStake(10, abi.decode(abi.encode(listed), (uint256[2][])));
+        vm.assertTrue(found.length == 4);
+        for (uint256 i = 0; i < found.length; i++) {
+            vm.assertTrue(found[i] == (listed[i].X == BN254.scalar_mul(BN254.generatorG1(), 4).X));
+        }
+        (uint96[] memory expected,) = copy.checkCertificate(DIGEST, hex"00", 0, abi.encodePacked(uint32(10), padded));
+        bytes memory trimmed = abi.encodePacked(uint32(10), _proof(63 ^ 4, 3));
+        (uint96[] memory signed,) = copy.checkCertificate(DIGEST, hex"00", 0, trimmed);
+        vm.assertTrue(signed[0] == expected[0]);
+    }
+
     function test_aRepeatedNonSignerAndAForeignSignatureAreRefused() public {
         _change(10, 7, 0);
         OperatorRegistry.SignatureParams memory params = abi.decode(_proof(3, 3), (OperatorRegistry.SignatureParams));

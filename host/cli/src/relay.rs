@@ -98,7 +98,9 @@ async fn serve(config: Config) -> Result<(), CliError> {
         None => TypeSource::Members(Box::new(Members::of(&descriptor))),
     };
     let env = Env::real();
-    let relay = block_in_place(|| Relay::open(env.clone(), config, descriptor.chain_id, descriptor.service_manager))?;
+    let relay = block_in_place(|| {
+        Relay::open(env.clone(), config, descriptor.chain_id, descriptor.service_manager, descriptor.registry)
+    })?;
     let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let stop = CancellationToken::new();
     let signalled = stop.clone();

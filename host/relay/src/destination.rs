@@ -55,6 +55,8 @@ pub struct Home {
     pub env: Env,
     pub chain: Arc<dyn Chain>,
     pub contract: Address,
+    /// The descriptor's `registry`. For an operator set, it may be on another chain.
+    pub registry: Address,
     /// For `EthereumChain::connect`. It has the proxies.
     pub options: EthereumOptions,
 }

@@ -6,8 +6,10 @@
 mod proof;
 mod reverts;
 mod sender;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent, SolType};
@@ -20,11 +22,12 @@ use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_service::keys::password::Password;
 use eigenshift_service::keys::{self, KeyError};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, U256, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, TableRegistry, U256, keccak256};
 
 use self::proof::Form;
 use self::reverts::Reverts;
 use self::sender::{Sender, Turn};
+use self::witnesses::Witnesses;
 use crate::config::MirrorConfig;
 use crate::destination::{Answer, Certificate, Destination, Failure, Home, Outcome};
 
@@ -61,6 +64,7 @@ mod abi {
 
         // The checkers, and EigenLayer's verifiers.
         function snapshotAt(uint32 homeBlock) returns (uint32);
+        function hasStake(uint32 snapshot, uint256[2][] keys) returns (bool[]);
         function verifier() returns (address);
         function avs() returns (address);
         function operatorSetId() returns (uint32);
@@ -87,6 +91,24 @@ pub(crate) enum MirrorError {
     #[error("the mirror lacks the operators of home block {0}: the AVS's team must run `eigenshift team mirror` again")]
     NoSnapshot(u32),
 }
+
+/// Why a mirror never accepts an answer.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("the home contract has logged no certificate")]
+    NoCertificate,
+    #[error("it is too large for a transaction: {0} bytes with its proof")]
+    TooLarge(usize),
+    #[error("the mirror refuses it: {}", explain(.0))]
+    Reverted(Bytes),
+    #[error(transparent)]
+    Halted(Error),
+    #[error("{0}; the relay cannot rebuild its witnesses: {1}")]
+    NoWitnesses(Box<Refusal>, Box<Error>),
+}
+
+/// The calldata of a delivery that the mirror accepts.
+type Simulation = Result<Bytes, Refusal>;
 
 /// By index, with the block at which each was reached. Invariant: those blocks are the newest of them, or its ancestors.
 type Verdicts = BTreeMap<u32, (BlockRef, Outcome)>;
@@ -117,6 +139,8 @@ pub(crate) struct Mirror {
     /// EigenLayer's verifier, and the operator set. `None` if the checker is a `RegistryCopy`.
     tables: Option<(Address, abi::OperatorSet)>,
     form: Form,
+    /// Only for [`Form::Bn254Table`].
+    witnesses: Option<Witnesses>,
     first_index: u32,
     sender: Sender,
     reverts: Reverts,
@@ -147,6 +171,7 @@ impl Mirror {
         let checker = read(&chain, address, abi::checkerCall {}, at).await?;
         let mut tables = None;
         let mut form = Form::Registry;
+        let mut witnesses = None;
         if try_call(&chain, checker, abi::snapshotAtCall { homeBlock: 0 }, at).await?.is_none() {
             let avs = read(&chain, checker, abi::avsCall {}, at).await?;
             let id = read(&chain, checker, abi::operatorSetIdCall {}, at).await?;
@@ -154,6 +179,8 @@ impl Mirror {
             // Only the verifier of ECDSA keys has an EIP-712 domain.
             let domain = try_call(&chain, verifier, abi::domainSeparatorCall {}, at).await?;
             form = if domain.is_some() { Form::EcdsaTable } else { Form::Bn254Table };
+            let set = TableRegistry { registry: home.registry, verifier, avs, id };
+            witnesses = domain.is_none().then(|| Witnesses::new(Arc::clone(&home.chain), set));
             tables = Some((verifier, abi::OperatorSet { avs, id }));
         }
         let password = Password::Interactive {
@@ -171,6 +198,7 @@ impl Mirror {
             checker,
             tables,
             form,
+            witnesses,
             first_index: found.firstIndex,
             sender: Sender::new(wallet, max_fee_per_gas),
             reverts: Reverts::default(),
@@ -280,8 +308,8 @@ impl Mirror {
         while let Some(first) = group.first().copied() {
             match self.simulate(first, &group).await? {
                 Ok(data) => return Ok(Some(TransactionRequest::call(self.address, data))),
-                Err(reason) if group.len() == 1 => {
-                    self.judge(first.index, Outcome::Refused(reason));
+                Err(refusal) if group.len() == 1 => {
+                    self.judge(first.index, Outcome::Refused(refusal.to_string()));
                     break;
                 }
                 // The cause may be the gas, the size, or one of the answers.
@@ -291,42 +319,68 @@ impl Mirror {
         Ok(None)
     }
 
-    /// Returns the calldata that delivers a group with the certificate of its `first` answer, or why the mirror never accepts it.
-    async fn simulate(&self, first: &Answer, group: &[&Answer]) -> Result<Result<Bytes, String>, MirrorError> {
+    /// Simulates the delivery of a group, with the certificate of its `first` answer.
+    async fn simulate(&mut self, first: &Answer, group: &[&Answer]) -> Result<Simulation, MirrorError> {
         let (block, digests, proof) = match &first.certificate {
-            None => return Ok(Err("the home contract has logged no certificate".to_owned())),
+            None => return Ok(Err(Refusal::NoCertificate)),
             Some(Certificate::Single(proof)) => (first.question.createdBlock, Vec::new(), proof),
             Some(Certificate::Batch(batch)) => (batch.reference_block, batch.digests.clone(), &batch.proof),
         };
-        let proof = self.form.trim(proof);
         let answers = group.iter().copied().map(encode).collect();
-        let mut call = abi::deliverCall { answers, batchBlock: block, digests, proof: Bytes::new() };
-        let mut prefixes = vec![Vec::new()];
-        let mut missing = None;
-        if let Some(newest) = self.newest_table().await? {
-            if let Some(time) = table_time(&proof).filter(|time| *time > newest) {
-                return Err(MirrorError::NoTable(time));
-            }
-        } else {
-            let snapshots = self.snapshots_around(block).await?;
-            missing = snapshots.iter().all(|number| *number < block).then_some(MirrorError::NoSnapshot(block));
-            prefixes = snapshots.iter().map(|number| number.to_be_bytes().to_vec()).collect();
+        let call = abi::deliverCall { answers, batchBlock: block, digests, proof: self.form.trim(proof) };
+        let Some(newest) = self.newest_table().await? else { return self.simulate_with_snapshots(call).await };
+        if let Some(time) = table_time(&call.proof).filter(|time| *time > newest) {
+            return Err(MirrorError::NoTable(time));
         }
-        let mut reason = String::new();
-        for prefix in prefixes {
-            call.proof = prefix.into_iter().chain(proof.iter().copied()).collect::<Vec<u8>>().into();
-            let data = Bytes::from(call.abi_encode());
-            if data.len() > MAX_CALLDATA_BYTES {
-                return Ok(Err(format!("it is too large for a transaction: {} bytes with its proof", data.len())));
-            }
-            match self.chain.call_with_gas(self.address, data.clone(), self.judged_at.hash, MAX_DELIVERY_GAS).await {
-                Ok(_) => return Ok(Ok(data)),
-                Err(Error::Reverted(data)) => reason = format!("the mirror refuses it: {}", explain(&data)),
-                Err(error) if error.is_deterministic() => reason = error.to_string(),
-                Err(error) => return Err(error.into()),
+        self.simulate_with_table(call).await
+    }
+
+    async fn simulate_with_table(&mut self, call: abi::deliverCall) -> Result<Simulation, MirrorError> {
+        let refusal = match self.try_delivery(&call).await? {
+            Ok(data) => return Ok(Ok(data)),
+            Err(refusal) => refusal,
+        };
+        let Some(witnesses) = &mut self.witnesses else { return Ok(Err(refusal)) };
+        let rebuilt = witnesses.rebuild(&self.chain, self.judged_at.hash, &call.proof).await;
+        match rebuilt {
+            Ok(Some(proof)) => self.try_delivery(&abi::deliverCall { proof, ..call }).await,
+            Ok(None) => Ok(Err(refusal)),
+            Err(error) if error.is_transient() || matches!(error, Error::UnknownBlock(_)) => Err(error.into()),
+            // Waiting would let whoever altered the proof stop all later answers.
+            Err(error) => Ok(Err(Refusal::NoWitnesses(Box::new(refusal), Box::new(error)))),
+        }
+    }
+
+    async fn simulate_with_snapshots(&self, mut call: abi::deliverCall) -> Result<Simulation, MirrorError> {
+        let block = call.batchBlock;
+        let logged = call.proof.clone();
+        let snapshots = self.snapshots_around(block).await?;
+        let may_lack_snapshot = call.answers.len() == 1 && snapshots.iter().all(|number| *number < block);
+        let mut last = None;
+        for snapshot in snapshots {
+            let stakes = abi::hasStakeCall { snapshot, keys: proof::non_signers(&logged) };
+            let has_stake = try_call(&self.chain, self.checker, stakes, self.judged_at.hash).await?;
+            let trimmed = proof::with_stake(&logged, &has_stake.unwrap_or_default());
+            call.proof = snapshot.to_be_bytes().into_iter().chain(trimmed.iter().copied()).collect::<Vec<u8>>().into();
+            match self.try_delivery(&call).await? {
+                Err(refusal @ (Refusal::Reverted(_) | Refusal::Halted(_))) => last = Some(refusal),
+                simulation => return Ok(simulation),
             }
         }
-        missing.filter(|_| group.len() == 1).map_or(Ok(Err(reason)), Err)
+        last.filter(|_| !may_lack_snapshot).map(Err).ok_or(MirrorError::NoSnapshot(block))
+    }
+
+    async fn try_delivery(&self, call: &abi::deliverCall) -> Result<Simulation, MirrorError> {
+        let data = Bytes::from(call.abi_encode());
+        if data.len() > MAX_CALLDATA_BYTES {
+            return Ok(Err(Refusal::TooLarge(data.len())));
+        }
+        match self.chain.call_with_gas(self.address, data.clone(), self.judged_at.hash, MAX_DELIVERY_GAS).await {
+            Ok(_) => Ok(Ok(data)),
+            Err(Error::Reverted(data)) => Ok(Err(Refusal::Reverted(data))),
+            Err(error) if error.is_deterministic() => Ok(Err(Refusal::Halted(error))),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Returns the last snapshot up to a home block, and the first one after it: a team posts a change only after it has happened.

@@ -37,6 +37,7 @@ pub struct Relay {
     env: Env,
     chain_id: u64,
     contract: Address,
+    registry: Address,
     rpc: RpcUrl,
     fallbacks: Vec<RpcUrl>,
     metrics: Option<SocketAddr>,
@@ -47,7 +48,13 @@ pub struct Relay {
 
 impl Relay {
     /// Locks the data directory, and reads the secrets and the cursors. Blocks.
-    pub fn open(env: Env, config: Config, chain_id: u64, contract: Address) -> Result<Self, RelayError> {
+    pub fn open(
+        env: Env,
+        config: Config,
+        chain_id: u64,
+        contract: Address,
+        registry: Address,
+    ) -> Result<Self, RelayError> {
         let Config { rpc, fallbacks, data_dir, metrics, from_block, webhooks, mirrors, .. } = config;
         let lock = env.disk.create_dir_all(&data_dir).and_then(|()| env.disk.lock(&data_dir));
         let lock =
@@ -70,14 +77,16 @@ impl Relay {
         for mirror in mirrors {
             entries.push(entry(mirror.name.clone(), Some(mirror.address), Plan::Mirror(mirror))?);
         }
-        Ok(Self { env, chain_id, contract, rpc, fallbacks, metrics, from_block, entries, lock })
+        Ok(Self { env, chain_id, contract, registry, rpc, fallbacks, metrics, from_block, entries, lock })
     }
 
     /// Delivers answers until `stop` is cancelled, or the disk fails. Other failures after the start are retried.
     #[eigenshift_env::boxed]
     pub async fn run(self, types: Arc<dyn Types>, stop: CancellationToken) -> Result<(), RelayError> {
-        let Self { env, chain_id, contract, rpc, fallbacks, metrics, from_block, entries, lock: _lock } = self;
-        let Some(home) = stop.run_until_cancelled(connect(&env, &rpc, fallbacks, chain_id, contract)).await else {
+        let Self { env, chain_id, contract, registry, rpc, fallbacks, metrics, from_block, entries, lock: _lock } =
+            self;
+        let Some(home) = stop.run_until_cancelled(connect(&env, &rpc, fallbacks, chain_id, contract, registry)).await
+        else {
             return Ok(());
         };
         let home = home?;
@@ -121,6 +130,7 @@ async fn connect(
     fallbacks: Vec<RpcUrl>,
     chain_id: u64,
     contract: Address,
+    registry: Address,
 ) -> Result<Home, RelayError> {
     let proxies = Proxies::from_variables(proxy::variable).map_err(|why| Error::Unusable(why.to_string()))?;
     let options = EthereumOptions { proxies, ..EthereumOptions::default() };
@@ -128,7 +138,7 @@ async fn connect(
     let chain = EthereumChain::connect(rpc, own_options, env).await?;
     let at = chain.head().await?.block.hash;
     try_call(&chain, contract, maxCallbackGasCall {}, at).await?.ok_or(RelayError::NoBase(contract))?;
-    Ok(Home { env: env.clone(), chain: Arc::new(chain), contract, options })
+    Ok(Home { env: env.clone(), chain: Arc::new(chain), contract, registry, options })
 }
 
 async fn first_block(home: &Home, configured: Option<u64>) -> Result<u64, Error> {

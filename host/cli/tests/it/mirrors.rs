@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
+use eigenshift_aggregation::table::BN254Certificate;
 use eigenshift_aggregation::{Operators, contract_parts};
 use eigenshift_chain::avs_base::{Asked, Question, answerCall};
 use eigenshift_chain::batch::Statement;
@@ -41,6 +42,7 @@ sol! {
     function runs(uint32 index) returns (uint256);
     function setFailing(bool isFailing);
     function deregister();
+    function checkCertificate(bytes32 digest, bytes quorums, uint32 referenceBlock, bytes proof);
 }
 
 fn wallet(name: &str) -> Wallet {
@@ -271,6 +273,22 @@ impl World {
         self.answer(self.ask().await).await
     }
 
+    async fn single_with_blank_witness(&self) -> u32 {
+        let (question, block) = self.ask().await;
+        let index = question.index;
+        let digest = self.digest(&question).await;
+        let proof = self.proof(digest, block).await;
+        let mut certificate = <BN254Certificate as SolValue>::abi_decode(&proof).unwrap();
+        let check =
+            checkCertificateCall { digest, quorums: vec![0_u8].into(), referenceBlock: question.createdBlock, proof };
+        self.home.setup().send(self.team.lock().unwrap().checker.unwrap(), check.abi_encode()).await.unwrap();
+        certificate.nonSignerWitnesses[0].operatorInfoProof = Bytes::new();
+        certificate.nonSignerWitnesses[0].operatorInfo.weights.clear();
+        self.submit(answerCall { question, response: response(), proof: certificate.abi_encode().into() }.abi_encode())
+            .await;
+        index
+    }
+
     /// Answers three questions in one batch. Returns the last index.
     async fn batch(&self) -> u32 {
         let asked = [self.ask().await, self.ask().await, self.ask().await];
@@ -325,8 +343,8 @@ async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_anot
     let flags = ["--verifier", address.as_str(), "--grace-blocks", "1", "--yes"];
     let mirror = world.deploy_mirror(&flags);
 
-    // A relay without ether says so, and loses nothing.
-    let first = world.single().await;
+    // A relay without ether says so, and loses nothing. Its first answer lacks a witness that only the home verifier has cached.
+    let first = world.single_with_blank_witness().await;
     let one = world.relay("one", mirror);
     world.until_status("one", "send ether").await;
     away.fund(&wallet("one")).await;

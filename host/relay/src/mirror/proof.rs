@@ -1,7 +1,8 @@
 //! Removes the padding from a proof. Anybody can submit an answer at home, and add bytes that its checker ignores.
 
 use alloy_sol_types::{SolType, SolValue};
-use eigenshift_types::Bytes;
+use eigenshift_aggregation::table::BN254Certificate;
+use eigenshift_types::{Bytes, U256};
 
 /// More than a valid witness has in its Merkle proof, or as weights. The verifier does not read the witness of a cached operator.
 const MAX_WITNESS_WORDS: usize = 32;
@@ -10,9 +11,6 @@ mod abi {
     // Points are flattened, which leaves their encoding as it is.
     alloy_sol_types::sol! {
         struct SignatureParams { uint256[2][] nonSigners; uint256[4] apk; uint256[2] signature; }
-        struct Operator { uint256[2] key; uint256[] weights; }
-        struct Witness { uint32 index; bytes proof; Operator operator; }
-        struct Bn254Certificate { uint32 time; bytes32 message; uint256[2] signature; uint256[4] apk; Witness[] witnesses; }
         struct EcdsaCertificate { uint32 time; bytes32 message; bytes signatures; }
     }
 }
@@ -31,10 +29,10 @@ impl Form {
         let trimmed = match self {
             Self::Registry => <abi::SignatureParams as SolType>::abi_decode(proof).map(|found| encode(&found)),
             Self::EcdsaTable => <abi::EcdsaCertificate as SolType>::abi_decode(proof).map(|found| encode(&found)),
-            Self::Bn254Table => <abi::Bn254Certificate as SolType>::abi_decode(proof).map(|mut found| {
-                for witness in &mut found.witnesses {
-                    witness.proof.0.truncate(MAX_WITNESS_WORDS * 32);
-                    witness.operator.weights.truncate(MAX_WITNESS_WORDS);
+            Self::Bn254Table => <BN254Certificate as SolType>::abi_decode(proof).map(|mut found| {
+                for witness in &mut found.nonSignerWitnesses {
+                    witness.operatorInfoProof.0.truncate(MAX_WITNESS_WORDS * 32);
+                    witness.operatorInfo.weights.truncate(MAX_WITNESS_WORDS);
                 }
                 encode(&found)
             }),
@@ -43,13 +41,28 @@ impl Form {
     }
 }
 
+/// Returns the keys of the non-signers in a proof of [`Form::Registry`].
+pub(super) fn non_signers(proof: &[u8]) -> Vec<[U256; 2]> {
+    <abi::SignatureParams as SolType>::abi_decode(proof).map(|found| found.nonSigners).unwrap_or_default()
+}
+
+/// Removes the non-signers without stake, which the checker skips. `has_stake` has the order of [`non_signers`].
+pub(super) fn with_stake(proof: &Bytes, has_stake: &[bool]) -> Bytes {
+    let Ok(mut found) = <abi::SignatureParams as SolType>::abi_decode(proof) else { return proof.clone() };
+    let mut has_stake = has_stake.iter().copied();
+    found.nonSigners.retain(|_| has_stake.next().unwrap_or(true));
+    encode(&found)
+}
+
 fn encode<T: SolValue>(value: &T) -> Bytes {
     value.abi_encode().into()
 }
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_types::{B256, U256};
+    use eigenshift_aggregation::eigenlayer::{G1Point, G2Point};
+    use eigenshift_aggregation::table::{BN254OperatorInfo, BN254OperatorInfoWitness};
+    use eigenshift_types::B256;
 
     use super::*;
 
@@ -57,9 +70,30 @@ mod tests {
     const G2: [U256; 4] = [U256::MAX; 4];
 
     fn bn254(words: usize) -> Bytes {
-        let operator = abi::Operator { key: G1, weights: vec![U256::MAX; words] };
-        let witnesses = vec![abi::Witness { index: 1, proof: vec![7_u8; words * 32].into(), operator }];
-        encode(&abi::Bn254Certificate { time: 9, message: B256::ZERO, signature: G1, apk: G2, witnesses })
+        let point = G1Point { X: U256::MAX, Y: U256::MAX };
+        let witness = BN254OperatorInfoWitness {
+            operatorIndex: 1,
+            operatorInfoProof: vec![7_u8; words * 32].into(),
+            operatorInfo: BN254OperatorInfo { pubkey: point.clone(), weights: vec![U256::MAX; words] },
+        };
+        encode(&BN254Certificate {
+            referenceTimestamp: 9,
+            messageHash: B256::ZERO,
+            signature: point,
+            apk: G2Point { X: G1, Y: G1 },
+            nonSignerWitnesses: vec![witness],
+        })
+    }
+
+    #[test]
+    fn only_non_signers_without_stake_are_removed() {
+        let listing = |numbers: &[u64]| {
+            let keys = numbers.iter().map(|number| [U256::from(*number); 2]).collect();
+            encode(&abi::SignatureParams { nonSigners: keys, apk: G2, signature: G1 })
+        };
+        assert_eq!(non_signers(&listing(&[1, 2, 3])).len(), 3);
+        assert_eq!(with_stake(&listing(&[1, 2, 3]), &[false, true, false]), listing(&[2]));
+        assert_eq!(with_stake(&listing(&[1, 2, 3]), &[]), listing(&[1, 2, 3]));
     }
 
     #[test]
