@@ -52,6 +52,9 @@ fn newest<'a>(tasks: &[&'a Candidate]) -> Option<&'a Candidate> {
 impl Authority {
     #[eigenshift_env::boxed]
     pub async fn sign_batch(&self, entries: &[Entry], cluster: &dyn Cluster) -> Result<Bytes, BatchRefusal> {
+        if self.own.guard.is_recovering() {
+            return Err(later(GuardError::Recovering));
+        }
         self.pins.terms().map_err(later)?;
         let lacking = self.lacking(entries).await.map_err(later)?;
         if !lacking.is_empty() {
