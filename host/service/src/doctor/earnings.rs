@@ -34,10 +34,21 @@ fn judge_margin(forecast: &Forecast) -> Finding {
 
 fn judge_limit(limit: Amount, cost: Amount) -> Finding {
     let answers = limit.0 / cost.0.max(U256::ONE);
-    let text = format!("you can lose {limit} a day, which pays for {answers} answers without a refund");
+    let text = format!("you can lose {limit} a day, which pays for {answers} answers without a refund; on a rollup, data fees can exceed the limit");
     if answers < U256::from(MIN_ANSWERS_PER_DAY) {
         Warning(format!("{text}: raise `max-spending-per-day`"))
     } else {
         Passed(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_daily_limit_names_its_exception() {
+        let finding = judge_limit(Amount(U256::from(100)), Amount(U256::ONE));
+        assert!(matches!(finding, Passed(text) if text.contains("100 answers") && text.contains("data fees")));
     }
 }

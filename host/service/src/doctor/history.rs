@@ -25,6 +25,7 @@ pub(super) async fn check(operator: &Operator, settings: Option<&Settings>, dead
     if let Some(settings) = settings {
         findings.extend(check_confirmed(chain, head, settings.confirmations).await);
     }
+    findings.extend(describe_receipts(chain.receipt(B256::ZERO).await.err()));
     findings.extend(check_table(operator, head).await);
     findings.extend(check_checkpoint(chain, operator.avs.service_manager, head).await);
     for finding in findings {
@@ -57,6 +58,16 @@ pub(super) async fn check_retention(chain: &dyn Chain, newest: Header, deadline_
 async fn probe_logs(chain: &dyn Chain, from: u64, newest: Header) -> Result<(), Error> {
     let to = from.saturating_add(PROBE_BLOCKS - 1).min(newest.block.number);
     chain.logs(&LogFilter { address: Address::ZERO, topics0: vec![B256::ZERO], from, to }).await.map(drop)
+}
+
+/// `error` is the reply for an unknown transaction. Success shows only that the method is served, so it is no finding.
+fn describe_receipts(error: Option<Error>) -> Option<Finding> {
+    error.map(|error| {
+        Warning(format!(
+            "cannot read receipts, which the node needs for its transactions and for blocks with many events: add an \
+             endpoint that serves `eth_getTransactionReceipt` to `rpc` ({error})"
+        ))
+    })
 }
 
 /// Probes the block at which the next step of shared state begins, which can be older than any open question.
@@ -165,6 +176,13 @@ mod tests {
         assert!(matches!(describe_checkpoint(5, false, Ok(())), Passed(_)));
         assert!(matches!(describe_checkpoint(5, false, pruned()), Failed(_)));
         assert!(matches!(describe_checkpoint(5, true, pruned()), Warning(_)));
+    }
+
+    #[test]
+    fn an_endpoint_without_receipts_is_a_warning() {
+        assert_eq!(describe_receipts(None), None);
+        let refused = Error::Refused { code: -32601, message: "method not found".to_owned() };
+        assert!(matches!(describe_receipts(Some(refused)), Some(Warning(_))));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use eigenshift_api::health::MIN_FREE_BYTES;
 use eigenshift_env::Env;
 
-use super::finding::Finding::{self, Failed, Passed};
+use super::finding::Finding::{self, Failed, Note, Passed};
 
 /// Median fsync latency above which the disk counts as too slow. Each task waits for several sequential fsyncs.
 const MAX_SYNC_TIME: Duration = Duration::from_millis(20);
@@ -70,7 +70,7 @@ pub(super) fn check_port(key: &str, address: SocketAddr) -> Finding {
     }
 }
 
-/// Compares this machine's clock with the newest block's timestamp.
+/// Compares this machine's clock with the newest block's timestamp. That finds only gross errors, because the block's age is unknown.
 pub(super) fn check_clock(now: u64, block: u64) -> Finding {
     if block > now.saturating_add(MAX_CLOCK_SKEW_SECS) {
         let behind = block - now;
@@ -78,12 +78,15 @@ pub(super) fn check_clock(now: u64, block: u64) -> Finding {
     }
     let age = now.saturating_sub(block);
     if age > MAX_CLOCK_SKEW_SECS {
-        return Passed(format!(
+        return Note(format!(
             "the newest block is {age} s old. Unless this chain makes blocks only on demand, the clock is ahead, or the endpoint or the \
              chain has stopped"
         ));
     }
-    Passed(format!("it matches the newest block, which is {age} s old"))
+    Note(format!(
+        "it is {} s off the newest block. That cannot show whether it is within 5 s of the other members' clocks: check NTP yourself",
+        now.abs_diff(block)
+    ))
 }
 
 #[cfg(test)]
@@ -91,11 +94,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_may_differ_from_the_newest_block_by_a_minute() {
-        for (now, block, part) in [(1000, 1000, "matches"), (1000, 940, "60 s old"), (1000, 1060, "matches")] {
-            assert!(matches!(check_clock(now, block), Passed(text) if text.contains(part)), "{now} {block}");
+    fn a_block_can_prove_a_clock_wrong_but_not_right() {
+        for (now, block, part) in [(1000, 1000, "is 0 s off"), (1000, 940, "60 s off"), (1000, 1060, "60 s off")] {
+            assert!(matches!(check_clock(now, block), Note(text) if text.contains(part)), "{now} {block}");
         }
         assert!(matches!(check_clock(1000, 1061), Failed(why) if why.contains("61 s behind")));
-        assert!(matches!(check_clock(1000, 939), Passed(text) if text.contains("61 s old. Unless")));
+        assert!(matches!(check_clock(1000, 939), Note(text) if text.contains("61 s old. Unless")));
     }
 }
