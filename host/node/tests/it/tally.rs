@@ -11,7 +11,7 @@ use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::rounds::{deploy, publisher, wait_active};
-use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until, wait};
+use eigenshift_testing::cluster::{Cluster, Plan, Refuses, shared_plugins, until, wait};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing::wait::Wait;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
@@ -182,6 +182,21 @@ async fn a_question_that_the_plugin_ignores_is_named_and_does_not_hold_the_curso
     let has_passed = |state: &State| state.queue.cursor.filter(|cursor| cursor.block > last);
     wait(cluster.handle(0), "the cursor passes both questions", has_passed).await;
     until_named(&cluster, 0, "0", MissCause::Ignored).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tallied_contract_that_stops_replying_is_a_failure_until_it_replies_again() {
+    let mut cluster = prepare(plan(1)).await;
+    let sight = cluster.operators[0].sight.clone();
+    cluster.run(0, squares()).await;
+    let handle = cluster.handle(0);
+    until("the first round", || !handle.tally().is_empty()).await;
+    sight.refuse(Some(Refuses::Getters(cluster.service.service_manager)));
+    let is_reported = |tally: &TallyStatus| tally.error.as_ref().is_some_and(|error| error.contains("no longer"));
+    tally_when(handle, "the tally fails", is_reported).await;
+    sight.refuse(None);
+    tally_when(handle, "the tally resumes", |tally| tally.error.is_none()).await;
     cluster.end().await;
 }
 

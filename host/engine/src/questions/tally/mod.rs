@@ -45,6 +45,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// voters whose endpoints lag can follow the leader.
 const MARGIN_BLOCKS: u64 = OVERLAP / 2;
 
+/// A faulty endpoint is likelier than an upgrade of the contract, so this is a failure.
+const NO_LONGER_COUNTS: &str =
+    "the contract no longer replies as an AvsBase (if an upgrade has caused that, stop the node and delete the AVS's tally.json)";
+
 /// The outcome of the last round.
 #[derive(Clone, Default)]
 struct Summary {
@@ -178,12 +182,14 @@ impl Watched {
             reader
         } else {
             let head = *chain.heads().borrow();
-            let Some(count) = Reader::probe(chain, contract, head).await? else {
+            let count = Reader::probe(chain, contract, head).await?;
+            if count.is_none() && self.status.is_none() && stored.is_none() {
                 *self = Self { unread: Position::start_of(u64::MAX), ..Self::default() };
                 return Ok(false);
-            };
+            }
             self.unread = Position::default();
             self.status.get_or_insert_with(|| TallyStatus { contract, ..TallyStatus::default() });
+            let count = count.ok_or_else(|| Error::Malformed(NO_LONGER_COUNTS.to_owned()))?;
             self.reader.insert(Reader::open(chain, contract, head, count, stored, &mut self.search).await?)
         };
         if !reader.update(chain).await? {
