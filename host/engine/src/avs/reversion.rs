@@ -81,12 +81,17 @@ pub(super) fn problem(ctx: &AvsContext) -> Option<String> {
 }
 
 pub(super) fn warning(ctx: &AvsContext) -> Option<String> {
-    let cutoff = ctx.guard.cutoff();
-    let is_recent = cutoff > 0 && ctx.env.clock.unix_ms() / 1000 < cutoff.saturating_add(WARNING_SECONDS);
+    describe_cutoff(ctx.service.avs.as_str(), ctx.guard.cutoff(), ctx.env.clock.unix_ms() / 1000)
+}
+
+fn describe_cutoff(avs: &str, cutoff: u64, now: u64) -> Option<String> {
+    let is_recent = cutoff > 0 && now < cutoff.saturating_add(WARNING_SECONDS);
     is_recent.then(|| {
         format!(
             "this node was started on an old copy of its data, so it signs no questions from before Unix time {cutoff}: make sure that \
-             no second copy runs, and compare `eigenshift cluster settings` with the other operators"
+             no second copy runs, and compare `eigenshift cluster settings` with the other operators. If that time is far in the future, \
+             a clock or an endpoint was wrong: correct it, and rejoin with `eigenshift avs pause {avs}`, `eigenshift avs remove {avs} \
+             --force` and `eigenshift avs add {avs}`"
         )
     })
 }
@@ -96,5 +101,18 @@ impl AvsHandle {
     #[must_use]
     pub fn reverted_at(&self) -> u64 {
         self.ctx.guard.cutoff()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cutoff_in_the_future_is_named_with_its_remedy() {
+        let warning = describe_cutoff("x", 9_000_000, 1_000).unwrap();
+        assert!(warning.contains("9000000") && warning.contains("avs remove x --force"), "{warning}");
+        assert_eq!(describe_cutoff("x", 0, 1_000), None);
+        assert_eq!(describe_cutoff("x", 1_000, 1_000 + WARNING_SECONDS), None);
     }
 }
