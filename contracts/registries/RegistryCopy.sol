@@ -17,16 +17,24 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
     struct Snapshot {
         BN254.G1Point apk;
         uint96 totalStake;
+        /// @dev `stakes` cannot be cleared, so the number is never used again.
+        bool isWithdrawn;
         mapping(bytes32 id => uint96) stakes;
     }
 
     /// @notice From this block on, earlier snapshots are superseded.
     event SnapshotPosted(uint32 indexed homeBlock, uint256 operators, uint96 totalStake);
+    /// @notice The previous snapshot is the newest again.
+    event SnapshotWithdrawn(uint32 indexed homeBlock);
 
     /// @notice A key is not a point of G1, is not in ascending order of ids, or has no stake.
     error InvalidEncoding();
     /// @notice Snapshots only have quorum 0.
     error OtherQuorums();
+    /// @notice Only the newest snapshot can be withdrawn.
+    error NotNewestSnapshot(uint32 newest);
+    /// @notice A snapshot with this number was withdrawn. Post a later block.
+    error NumberWithdrawn();
 
     /// @dev Block and value of each checkpoint are both the snapshot's number.
     History.Checkpoint[] private _numbers;
@@ -44,6 +52,7 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         if (homeBlock <= _newestTable()) revert TableSuperseded(homeBlock, _newestTable());
         if (keys.length != stakes.length) revert Membership.LengthMismatch(keys.length, stakes.length);
         Snapshot storage snapshot = _snapshots[homeBlock];
+        if (snapshot.isWithdrawn) revert NumberWithdrawn();
         bytes32 previous = 0;
         for (uint256 i = 0; i < keys.length; i++) {
             BN254.G1Point memory key = BN254.G1Point(keys[i][0], keys[i][1]);
@@ -59,6 +68,17 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         _numbers.push(History.Checkpoint(homeBlock, homeBlock));
         noteTable();
         emit SnapshotPosted(homeBlock, keys.length, snapshot.totalStake);
+    }
+
+    /// @notice Withdraws the newest snapshot, such as one whose number is too high for any other to follow.
+    /// @dev The previous snapshot counts again until the next `post`. The owner could post its operators anyway.
+    function withdraw(uint32 homeBlock) external onlyOwner {
+        if (homeBlock == 0 || homeBlock != _newestTable()) revert NotNewestSnapshot(_newestTable());
+        _snapshots[homeBlock].totalStake = 0;
+        _snapshots[homeBlock].isWithdrawn = true;
+        _numbers.pop();
+        _withdrawNote(homeBlock);
+        emit SnapshotWithdrawn(homeBlock);
     }
 
     /// @notice Returns the number of the newest snapshot at or before a home block, or 0 if there is none.

@@ -142,6 +142,34 @@ contract RegistryCopyTest {
         _assertRefused(11, keys, stakes, RegistryCopy.InvalidEncoding.selector);
     }
 
+    function test_aWithdrawnSnapshotCountsNoMoreAndBlocksNoOther(bool inSameBlock) public {
+        _change(10, 3, 0);
+        if (inSameBlock) vm.roll(10);
+        (uint256[2][] memory keys, uint96[] memory stakes) = _state();
+        vm.prank(OWNER);
+        copy.post(9000, keys, stakes);
+        _assertRefused(20, keys, stakes, TableHistory.TableSuperseded.selector);
+        vm.roll(15);
+        vm.expectPartialRevert(Owned.NotOwner.selector);
+        copy.withdraw(9000);
+        vm.prank(OWNER);
+        vm.expectPartialRevert(RegistryCopy.NotNewestSnapshot.selector);
+        copy.withdraw(10);
+        vm.prank(OWNER);
+        copy.withdraw(9000);
+        vm.assertTrue(copy.snapshotAt(9000) == 10 && copy.notedTableAt(15) == 10);
+        _assertRefused(9000, keys, stakes, RegistryCopy.NumberWithdrawn.selector);
+
+        bytes memory proof = _proof(3, 3);
+        vm.expectPartialRevert(Membership.EmptyQuorum.selector);
+        copy.checkCertificate(DIGEST, hex"00", 14, abi.encodePacked(uint32(9000), proof));
+        _change(20, 3, 0);
+        vm.assertTrue(_agree(20, proof));
+        copy.checkCertificate(DIGEST, hex"00", 14, abi.encodePacked(uint32(10), proof));
+        vm.expectPartialRevert(TableHistory.TableSuperseded.selector);
+        copy.checkCertificate(DIGEST, hex"00", 20, abi.encodePacked(uint32(10), proof));
+    }
+
     function _assertRefused(uint32 homeBlock, uint256[2][] memory keys, uint96[] memory stakes, bytes4 reason) private {
         vm.prank(OWNER);
         vm.expectPartialRevert(reason);
