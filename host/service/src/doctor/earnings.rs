@@ -34,7 +34,9 @@ fn judge_margin(forecast: &Forecast) -> Finding {
 
 fn judge_limit(limit: Amount, cost: Amount) -> Finding {
     let answers = limit.0 / cost.0.max(U256::ONE);
-    let text = format!("you can lose {limit} a day, which pays for {answers} answers without a refund; on a rollup, data fees can exceed the limit");
+    let text = format!(
+        "you can lose {limit} a day, which pays for {answers} answers without a refund; on a rollup, data fees can exceed the limit"
+    );
     if answers < U256::from(MIN_ANSWERS_PER_DAY) {
         Warning(format!("{text}: raise `max-spending-per-day`"))
     } else {

@@ -46,8 +46,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const MARGIN_BLOCKS: u64 = OVERLAP / 2;
 
 /// A faulty endpoint is likelier than an upgrade of the contract, so this is a failure.
-const NO_LONGER_COUNTS: &str =
-    "the contract no longer replies as an AvsBase (if an upgrade has caused that, stop the node and delete the AVS's tally.json)";
+const NO_LONGER_COUNTS: &str = "the contract no longer replies as an AvsBase (if an upgrade has caused that, stop the node and delete the AVS's tally.json)";
 
 /// The outcome of the last round.
 #[derive(Clone, Default)]
