@@ -11,7 +11,7 @@ use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::Cause;
 use eigenshift_plugin::Manifest;
 use eigenshift_testing::docs::markdown;
-use eigenshift_testing::process::finish;
+use eigenshift_testing::process::{finish, free_port};
 use eigenshift_testing::root;
 
 use crate::program::eigenshift;
@@ -233,6 +233,8 @@ fn whole_configurations_and_manifests_in_the_documents_are_accepted() {
             let text = block.lines.join("\n");
             let location = format!("{}:{}", path.display(), block.line);
             if block.lines.contains(&"[node]") {
+                // A developer's own node may be listening on the documented port.
+                let text = text.replace(":7190", &format!(":{}", free_port()));
                 std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
                 let said = finish(&mut eigenshift(folder.path(), ["status"]), TIMEOUT).refused();
                 assert!(said.contains("is the node running"), "{location}: {said}");
