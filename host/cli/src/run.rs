@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_env::Env;
 use eigenshift_env::real::termination;
-use eigenshift_node::{Logs, Node, NodeError};
+use eigenshift_node::{Logs, Node, NodeError, Phase};
 use eigenshift_plugin::{Compiler, compile};
 use eigenshift_service::{Reloader, Running, ServiceError, Startup, config};
 use eigenshift_types::AvsId;
@@ -17,7 +17,11 @@ use crate::avs::{POLL_INTERVAL, say_start_block};
 use crate::shutdown::Shutdown;
 use crate::{CliError, doctor, systemd};
 
-/// How long `--doctor` waits for an AVS that does not join its cluster.
+/// How long `--doctor` waits for an AVS that is starting, which includes compiling its plugin.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// After this time, `--doctor` says what it waits for.
+const NOTICE_DELAY: Duration = Duration::from_secs(15);
+/// How much longer `--doctor` waits for an AVS that does not join its cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lets a new member catch up before `--doctor` examines it.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(5);
@@ -101,6 +105,20 @@ async fn print_start_blocks(node: &Node, mut avss: Vec<AvsId>) {
 async fn examine_once_joined(node: &Node, avs: Option<AvsId>, config: &Path) {
     if let (Some(avs), Ok(program)) = (avs, std::env::current_exe()) {
         let clock = Env::real().clock;
+        let start = clock.monotonic();
+        let is_starting = || node.list().iter().any(|entry| entry.avs == avs && entry.phase == Phase::Starting);
+        let mut notice = Some(format!(
+            "{avs} is still starting: compiling its plugin can take minutes. The checks follow when it has joined. To run them now: \
+             eigenshift doctor --config {}",
+            config.display()
+        ));
+        while is_starting() && clock.monotonic() < start + START_TIMEOUT {
+            if let Some(text) = notice.take_if(|_| clock.monotonic() >= start + NOTICE_DELAY) {
+                // Output that nobody reads must not block the node.
+                let _ = std::thread::Builder::new().name("output".to_owned()).spawn(move || println!("{text}"));
+            }
+            clock.sleep(POLL_INTERVAL).await;
+        }
         let deadline = clock.monotonic() + JOIN_TIMEOUT;
         let has_joined = || node.running(&avs).is_some_and(|handle| handle.read(|state| state.cluster.is_some()));
         while !has_joined() && clock.monotonic() < deadline {

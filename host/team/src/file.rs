@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_config::lookalikes::{Lookalike, replace_with_ascii};
 use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, ValueError, text};
-use eigenshift_env::files::{is_utf16, not_utf8, read_text};
+use eigenshift_env::files::{file_error, is_utf16, not_utf8, read_text};
 use eigenshift_release::Source;
 use eigenshift_types::{Address, Amount, AvsId, RegistryKind};
 use serde::{Deserialize, Deserializer};
@@ -169,6 +169,10 @@ impl LaunchFile {
     /// Reads and checks a launch file, and fills in the defaults of `[eigenlayer]`. Afterwards, `registry`, `calculator`, `verifier` and
     /// `staleness` are set.
     pub fn read(path: &Path) -> Result<Self, TeamError> {
+        if matches!(path.try_exists(), Ok(false)) {
+            let why = "there is no such file: check the path, or write a launch file with `eigenshift team init`";
+            return Err(file_error(path, why).into());
+        }
         Self::parse(path, &read_text(path, MAX_FILE_BYTES)?)
     }
 
@@ -279,6 +283,14 @@ sender = "0x5555555555555555555555555555555555555555"
             std::fs::write(&path, bytes).unwrap();
             assert_eq!(LaunchFile::read(&path).unwrap().owner, Address::repeat_byte(0x11));
         }
+    }
+
+    #[test]
+    fn a_missing_launch_file_names_the_command_that_writes_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let error = LaunchFile::read(&folder.path().join("launch.toml")).unwrap_err();
+        assert_eq!(error.code(), "team-file");
+        assert!(error.to_string().contains("`eigenshift team init`"), "{error}");
     }
 
     #[test]

@@ -26,6 +26,11 @@ pub(super) fn check(avs: &Avs, replies: &Replies) -> Result<(), AskingError> {
     let why = match (most_common(&outages), &replies.other_cluster) {
         (Some(common), _) => common.map(str::to_owned),
         (None, Some(error)) => Some(excerpt(&error.to_string())),
+        (None, None) if replies.failures.is_empty() => Some(
+            "the descriptor lists no member: operators join with `eigenshift avs join`, and the team then adds them to the \
+             descriptor with `eigenshift team sync`"
+                .to_owned(),
+        ),
         (None, None) => Some(format!("no member replies ({})", replies.summary())),
     };
     if let Some(why) = why {

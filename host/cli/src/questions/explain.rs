@@ -36,7 +36,9 @@ fn route(subject: Lookup) -> String {
 pub(crate) async fn row_of(descriptor: &Descriptor, tx: B256) -> Option<QuestionRow> {
     let source = Source::of(descriptor).await.ok()?;
     let attempts = source.ask::<Explanation>(&route(Lookup::Transaction(tx))).await;
-    Some(source.choose(attempts).ok()?.0.story?.question)
+    let story = source.choose(attempts).ok()?.0.story?;
+    let ending = story::ending_with_rejection(story.question.ending.as_deref(), &story.operators);
+    Some(QuestionRow { ending, ..story.question })
 }
 
 pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {

@@ -134,7 +134,7 @@ fn a_failed_callback_is_reported_with_the_accepted_answer() {
 #[test]
 fn a_question_that_cannot_be_asked_names_the_fix() {
     let folder = project("test-faults", SQUARES, &QUESTION.replace("[12]", "[-1]"));
-    assert_found(&folder, &["test"], "-1 is not of type uint256");
+    assert_found(&folder, &["test"], "-1 is not of type uint256; check the question in tasks.toml");
     let file = folder.path().join("contract.toml");
     replace(&file, "\n", "\nconstructor = [\"$checker\", 1]\n");
     assert!(failed(&plugin(folder.path(), &["test"]), "contract-invalid").contains("takes (address registry_)"));

@@ -21,7 +21,8 @@ pub enum SyncError {
     /// The descriptor lists no member yet, or no member replies with the status of this AVS.
     #[error(
         "no member reports a cluster of this AVS: when the first operator has run `eigenshift avs join --bootstrap`, give its node's \
-         public URL with --member"
+         public URL with --member. A node that has just started may still be compiling the plugin, which can take minutes: try again \
+         when its join has printed its checks"
     )]
     NoMember,
     /// No member that replies belongs to the cluster that the descriptor or `--cluster-id` names.

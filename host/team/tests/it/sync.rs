@@ -115,7 +115,9 @@ async fn only_a_sender_that_its_admitted_operator_has_signed_is_refunded_and_onl
     let key = Delivery::Key(stage.world.owner.clone());
     let now = stage.world.now().await;
     let before = stage.world.mined().await;
-    assert_eq!(stage.sync(&key).await.unwrap_err().code(), "sync-no-member");
+    let error = stage.sync(&key).await.unwrap_err();
+    assert_eq!(error.code(), "sync-no-member");
+    assert!(error.to_string().contains("may still be compiling"), "{error}");
 
     // The first member speaks for the second. The third is not admitted.
     stage.serve(1, CLUSTER, None);

@@ -40,8 +40,9 @@ const REPLY: [u8; 10] = hex!(
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "the digests differ: the plugin signs {plugin}, but the contract checks {contract}; hash the same values in \
-         the same order on both sides, and submit the response that was signed"
+        "the digests differ: the plugin signs {plugin}, but the contract checks {contract}; if you have changed the \
+         contract, run `eigenshift plugin build`. Otherwise hash the same values in the same order on both sides, and \
+         submit the response that was signed"
     )]
     Digest { plugin: String, contract: B256 },
     /// Positions start at 1.

@@ -44,7 +44,7 @@ const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Why a question was not asked.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    #[error(transparent)]
+    #[error("{0}; check the question in tasks.toml")]
     CallData(#[from] CallDataError),
     #[error(transparent)]
     Contract(Box<AuthorError>),
