@@ -52,19 +52,13 @@ fn summary(row: &QuestionRow) -> String {
         (row.failed_attempts > 0).then(|| attempt_count(row.failed_attempts, row.diagnosis.as_ref())),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    let ending =
-        row.ending.as_deref().map_or(String::new(), |ending| format!("; {}", excerpt(without_repetition(ending))));
+    let ending = row.ending.as_deref().map_or(String::new(), |ending| format!("; {}", excerpt(ending)));
     format!("{kind} {}: {}{ending}", excerpt(&row.id), parts.join(", "))
-}
-
-/// A node joins the kind of an ending and its reason, which repeats the kind if the ledger has no other.
-fn without_repetition(ending: &str) -> &str {
-    ending.split_once(": ").filter(|(kind, reason)| kind == reason).map_or(ending, |(kind, _)| kind)
 }
 
 /// Adds the plugin's own message, as most operators report it. The result is not yet printable.
 pub(super) fn ending_with_rejection(ending: Option<&str>, operators: &[OperatorOutcome]) -> Option<String> {
-    let ending = without_repetition(ending?);
+    let ending = ending?;
     let rejections = operators.iter().filter(|operator| operator.cause == Some(Cause::Rejected));
     let messages: Vec<&str> = rejections.filter_map(|operator| operator.detail.as_deref()).collect();
     let message = most_common(&messages).filter(|message| !ending.contains(**message));
@@ -180,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn an_ending_names_a_rejection_once_and_with_the_plugins_message() {
+    fn an_ending_names_a_rejection_with_the_plugins_message() {
         let rejects = |text: &str| OperatorOutcome { cause: Some(Cause::Rejected), ..missing(1, text.to_owned()) };
         let operators = [rejects("forged"), rejects("not zero"), rejects("not zero"), missing(4, "down".to_owned())];
-        let repeated = Some("the plugin rejects it: the plugin rejects it");
+        let bare = Some("the plugin rejects it");
         let complete = Some("the plugin rejects it: not zero");
-        assert_eq!(ending_with_rejection(repeated, &[]).as_deref(), Some("the plugin rejects it"));
-        assert_eq!(ending_with_rejection(repeated, &operators).as_deref(), complete);
+        assert_eq!(ending_with_rejection(bare, &[]).as_deref(), Some("the plugin rejects it"));
+        assert_eq!(ending_with_rejection(bare, &operators).as_deref(), complete);
         assert_eq!(ending_with_rejection(complete, &operators).as_deref(), complete);
     }
 

@@ -136,7 +136,8 @@ impl<'a> Entry<'a> {
     fn ending(&self) -> Option<String> {
         let closing =
             self.closing.map(|why| if self.question.id.is_some() { why.to_string() } else { why.for_trigger() });
-        let parts: Vec<&str> = closing.as_deref().into_iter().chain(self.reason).collect();
+        let mut parts: Vec<&str> = closing.as_deref().into_iter().chain(self.reason).collect();
+        parts.dedup();
         (!parts.is_empty()).then(|| printable(&parts.join(": ")))
     }
 
