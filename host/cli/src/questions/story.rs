@@ -197,7 +197,7 @@ mod tests {
     fn the_attempts_of_a_postponed_question_are_not_called_failed() {
         let mut question = story("").question;
         assert!(row(&question).contains("failed attempts: 1"));
-        question.diagnosis.as_mut().unwrap().cause = eigenshift_engine::status::Cause::Delayed;
+        question.diagnosis.as_mut().unwrap().cause = Cause::Delayed;
         assert!(row(&question).contains("earlier attempts: 1"));
     }
 
