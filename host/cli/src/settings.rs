@@ -99,9 +99,7 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             })
             .await?
             .ledger_version;
-            if Rules::of(proposed).has_durable_questions() {
-                describe_durable_questions(has_deadline);
-            }
+            describe_upgrade(proposed, has_deadline);
             let newest = *LEDGER_VERSIONS.end();
             if !Rules::of(proposed).is_newest() {
                 println!(
@@ -131,13 +129,20 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
-fn describe_durable_questions(has_deadline: bool) {
+fn describe_upgrade(version: u32, has_deadline: bool) {
     println!(
-        "\nFrom ledger version 5, a new plugin version or a rollback gets the unanswered questions, including events \
-         that were ignored or rejected. A full queue pauses intake, and failed slots and requests are retried. \
-         Questions that were lost before the upgrade stay lost, and no node can return to release 0.3."
+        "\nThe other nodes approve this automatically if all running members support it. It cannot be undone: no node can then \
+         return to a release without ledger version {version}."
     );
-    if !has_deadline {
+    let is_durable = Rules::of(version).has_durable_questions();
+    if is_durable && !Rules::of(version.saturating_sub(1)).has_durable_questions() {
+        println!(
+            "From ledger version 5, a new plugin version or a rollback gets the unanswered questions, including events \
+             that were ignored or rejected. A full queue pauses intake, and failed slots and requests are retried. \
+             Questions that were lost before the upgrade stay lost."
+        );
+    }
+    if is_durable && !has_deadline {
         crate::logs::warn(
             "the cluster has no deadline, so each question gets one attempt, and no fix rescues it: after the upgrade, \
              run `eigenshift cluster set deadline=24h`",
