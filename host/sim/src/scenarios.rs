@@ -266,9 +266,21 @@ async fn aggregator_cut_off(cluster: Arc<Cluster>) {
     request_during(&cluster, Health::Healthy).await;
     let (aggregator, task) = wait_for("a task is open", || open_task(&cluster)).await;
     isolate(&cluster, aggregator, 0, true);
+    let others =
+        || cluster.operators.iter().filter(|operator| operator.number != aggregator).filter_map(Operator::handle);
+    let has_down_member = |handle: &AvsHandle| handle.read(|state| state.members.values().any(|member| member.down));
+    let witness = wait_for("the aggregator is marked as down", || others().find(has_down_member)).await;
+    // An idle aggregator would lose the task too, but much later.
+    until("a member that is down loses its tasks at once", Duration::from_secs(3), || {
+        witness.read(|state| {
+            let orphan =
+                state.live_tasks().find(|live| live.spec.index == task && !state.is_healthy(live.aggregator))?;
+            Some(format!("node {} still has task {task}", orphan.aggregator))
+        })
+    })
+    .await;
     let outcome = wait_for("the task ends", || {
-        let others = cluster.operators.iter().filter(|operator| operator.number != aggregator);
-        others.filter_map(Operator::handle).find_map(|handle| {
+        others().find_map(|handle| {
             handle.read(|state| match &state.tasks.get(&task)?.phase {
                 Phase::Closed(outcome) => Some(outcome.clone()),
                 _ => None,
