@@ -57,7 +57,7 @@ impl Authority {
             None => false,
         };
         if !is_own && self.is_old(&task.spec) {
-            let newest = self.newest_set(&task.spec, &task.claims).await?;
+            let newest = self.newest_set(&task.spec.quorums, &task.claims).await?;
             let missing = certificates.iter().find_map(|known| lacks_stake(&newest, &quorums, &signers(&set, known)));
             if let Some(missing) = missing.filter(|_| newest.digest != set.digest)
                 && !is_asked().await
@@ -84,7 +84,10 @@ impl Authority {
     async fn genuine_set(&self, task: &Candidate, cluster: &dyn Cluster) -> Result<Arc<OperatorSet>, NoResponse> {
         // An endpoint may have pruned the state of an old block. A set that equals the current one is genuine all the same.
         let current = async || {
-            self.newest_set(&task.spec, &task.claims).await.ok().filter(|set| set.digest == task.spec.set_digest)
+            self.newest_set(&task.spec.quorums, &task.claims)
+                .await
+                .ok()
+                .filter(|set| set.digest == task.spec.set_digest)
         };
         if self.is_old(&task.spec)
             && let Some(set) = current().await

@@ -12,10 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::Authority;
 use super::candidate::Claims;
 use super::pins::{Record, TermsError};
+use super::refusal::NoResponse;
 use crate::chain::delegations::{Credential, GRACE_PERIOD, Purpose};
 
-/// Four times the members that a cluster can have at once. A pin is never dropped, because forged joins could then evict it.
+/// Four times the members that a cluster can have at once.
 const MAX_PINNED_JOINS: usize = 4096;
+/// Beyond this many pins, those of former operators are dropped. That of a registered operator never is: forged joins could evict it.
+const EVICTION_THRESHOLD: usize = MAX_PINNED_JOINS / 4 * 3;
 
 /// A node key, and the block that orders its join among those of its operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +54,17 @@ impl PinnedCluster {
             // A block beyond the head would bar the operator's later joins.
             self.joins.insert(join.operator, PinnedJoin { key: join.key, block: join.block.min(head).max(former) });
         }
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.joins.len() > EVICTION_THRESHOLD
+    }
+
+    /// Keeps the pins of `operators`. Returns `None` if that changes nothing.
+    fn without_others(mut self, operators: &BTreeSet<Address>) -> Option<Self> {
+        let before = self.joins.len();
+        self.joins.retain(|operator, _| operators.contains(operator));
+        (self.joins.len() < before).then_some(self)
     }
 }
 
@@ -89,6 +103,24 @@ impl Authority {
         newest(&members()).for_each(|(_, join)| first.pin(join, self.head_number()));
         let lacks_pin = |record: &Record| record.cluster.as_ref().is_none_or(|pinned| pinned.id != id);
         self.pins.change(&|record| Some(Record { cluster: Some(first.clone()), ..record.filter(lacks_pin)? })).await
+    }
+
+    /// Once there are many pins, drops those of accounts that are neither registered nor `members`. Where anybody may register, a stranger
+    /// could otherwise use up the pins by joining and leaving.
+    #[eigenshift_env::boxed]
+    pub async fn evict_pins(&self, claims: &Claims, members: &BTreeMap<NodeId, Credential>) -> Result<(), NoResponse> {
+        if !self.read_cluster(PinnedCluster::is_crowded)? {
+            return Ok(());
+        }
+        let quorums = self.pins.requirement(&claims.terms.quorums).await?.quorums;
+        let set = self.newest_set(&quorums, claims).await?;
+        let registered = set.operators.iter().map(|record| record.address);
+        let kept = registered.chain(members.values().map(|join| join.operator)).collect_tree();
+        let evict = |record: Option<Record>| {
+            let record = record?;
+            Some(Record { cluster: Some(record.cluster?.without_others(&kept)?), ..record })
+        };
+        Ok(self.pins.change(&evict).await?)
     }
 
     /// Whether this node has pinned a later join of the same operator.
@@ -146,5 +178,24 @@ mod tests {
         };
         let keys = [&old, &current, &old, &future, &current, &next].map(&mut key_after);
         assert_eq!(keys, [old, current, current, future, future, next].map(|join| join.key));
+    }
+
+    #[test]
+    fn former_operators_make_room_and_a_registered_one_keeps_its_pin() {
+        let [old, current] = [(1, 10), (2, 20)].map(Credential::sample);
+        let of = |account: usize| {
+            let mut join = current;
+            join.operator = Address::left_padding_from(&account.to_be_bytes());
+            join
+        };
+        let mut pinned = PinnedCluster { id: ClusterId(Default::default()), start_block: 0, joins: BTreeMap::new() };
+        (0..MAX_PINNED_JOINS).for_each(|account| pinned.pin(&of(account), 30));
+        let newcomer = of(MAX_PINNED_JOINS);
+        assert!(pinned.is_crowded() && !pinned.admits(&newcomer));
+
+        let registered = BTreeSet::from([current.operator, newcomer.operator]);
+        let pinned = pinned.without_others(&registered).unwrap();
+        assert!(pinned.admits(&newcomer) && !pinned.admits(&old) && !pinned.is_crowded());
+        assert_eq!(pinned.without_others(&registered), None);
     }
 }

@@ -115,7 +115,7 @@ impl Authority {
         if matches!(trigger, TriggerId::Event { .. }) || !self.is_old(spec) {
             return Ok(None);
         }
-        let newest = self.newest_set(spec, claims).await?;
+        let newest = self.newest_set(&spec.quorums, claims).await?;
         if let Some(missing) = lacks_stake(&newest, &quorums, &observers) {
             return Ok(Some(format!(
                 "the task's block is old, and its observers have too little stake now: {missing}"

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, Header};
-use eigenshift_types::{BlockRef, OperatorSet, TaskSpec};
+use eigenshift_types::{BlockRef, OperatorSet, Quorums, TaskSpec};
 
 use super::Authority;
 use super::candidate::{Candidate, Claims, Cluster};
@@ -113,15 +113,15 @@ impl Authority {
         self.own.chain.heads().borrow().timestamp.saturating_sub(spec.reference_time) > MAX_LOGGED_AGE.as_secs()
     }
 
-    /// The operators of a task's quorums at the newest block.
+    /// The operators of these quorums at the newest block.
     #[eigenshift_env::boxed]
-    pub(super) async fn newest_set(&self, spec: &TaskSpec, claims: &Claims) -> Result<Arc<OperatorSet>, NoResponse> {
+    pub(super) async fn newest_set(&self, quorums: &Quorums, claims: &Claims) -> Result<Arc<OperatorSet>, NoResponse> {
         let head = *self.own.chain.heads().borrow();
-        let newest = self.own.operator_sets.of_table(&self.scope(spec, claims)?, &head, None).await;
+        let newest = self.own.operator_sets.of_table(&self.scope(quorums, claims)?, &head, None).await;
         Ok(newest.map_err(NoResponse::later)?.set)
     }
 
-    fn scope(&self, spec: &TaskSpec, claims: &Claims) -> Result<Scope, NoResponse> {
+    fn scope(&self, quorums: &Quorums, claims: &Claims) -> Result<Scope, NoResponse> {
         let scheme = self.keys.current.scheme();
         if claims.scheme != scheme {
             return Err(NoResponse::Final(format!(
@@ -134,12 +134,12 @@ impl Authority {
         }
         let curve = if let Scheme::Bls(curve) = scheme { curve } else { Default::default() };
         // An open task keeps its quorums when the settings change.
-        Ok(Scope { registry: claims.registry, curve, quorums: spec.quorums.numbers.clone(), rules: self.rules(claims) })
+        Ok(Scope { registry: claims.registry, curve, quorums: quorums.numbers.clone(), rules: self.rules(claims) })
     }
 
     async fn scope_and_header(&self, spec: &TaskSpec, claims: &Claims) -> Result<(Scope, Header), NoResponse> {
         let header = check_block(&*self.own.chain, spec.reference_block, spec.reference_time).await?;
-        Ok((self.scope(spec, claims)?, header))
+        Ok((self.scope(&spec.quorums, claims)?, header))
     }
 
     async fn read_set(

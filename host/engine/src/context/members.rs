@@ -51,7 +51,9 @@ impl AvsContext {
             if let Ok(claims) = self.claims()
                 && self.authority.pin_cluster(&claims, || self.credentials()).await.is_ok()
             {
-                self.authority.pin_joins(&self.credentials()).await.ok();
+                let members = self.credentials();
+                self.authority.pin_joins(&members).await.ok();
+                self.authority.evict_pins(&claims, &members).await.ok();
             }
             self.delegations.refresh(self.credentials(), own).await;
             let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
