@@ -356,7 +356,11 @@ pub fn scenarios(workspace: &Workspace) -> Result<()> {
     let options = suite::Options { variables: vec![("EIGENSHIFT_SIM", program.clone())], serial: false };
     let tests = Suite::build(workspace)?.run_group(Group::Scenario, |_| true, &options);
     let backlogs = BACKLOG_SCENARIOS.map(|name| scenario(&program, name, &Options::default()));
-    check_runs(backlogs.into_iter().chain(slow_scenarios(&program, &Options::default())?), true).and(tests)
+    // Only some seeds let an attempt expire between the operators' replies.
+    let overloads = [2, 3, 4]
+        .map(|seed| scenario(&program, "slow-task-overload", &Options { seed: Some(seed), ..Options::default() }));
+    let slow = slow_scenarios(&program, &Options::default())?;
+    check_runs(backlogs.into_iter().chain(slow).chain(overloads), true).and(tests)
 }
 
 /// The search `seeds`. It runs each seed in each mode, and then the next seed.

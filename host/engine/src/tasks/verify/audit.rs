@@ -45,6 +45,8 @@ struct WatchedTask {
     invalid_in_epoch: Option<u64>,
     /// Until when the long calls of other operators may postpone the deadline.
     calls_end: Option<Duration>,
+    /// Whether long calls filled half of this node's capacity when it signed. Those of other operators may have started too late.
+    is_overloaded: bool,
 }
 
 /// A schedule whose current slot has no task.
@@ -149,9 +151,13 @@ impl Audit {
         let deadline = Deadline::after(wait.saturating_add(Duration::from_millis(extra)), ctx.now());
         let call_time = ctx.response_time(task.spec.bundle_digest);
         let calls_end = (!call_time.is_zero()).then(|| ctx.now() + call_time);
+        let (running, queued) = ctx.long_calls.counts();
+        let is_overloaded =
+            ctx.logic_of(&task.spec).is_some_and(|logic| 2 * (running + queued) >= logic.long_call_capacity().max(1));
         let mut tasks = self.tasks.lock();
         if tasks.len() < MAX_WATCHED || tasks.contains_key(&task.id()) {
-            let watched = tasks.entry(task.id()).or_insert(WatchedTask { deadline, invalid_in_epoch, calls_end });
+            let new = WatchedTask { deadline, invalid_in_epoch, calls_end, is_overloaded };
+            let watched = tasks.entry(task.id()).or_insert(new);
             watched.invalid_in_epoch = invalid_in_epoch.or(watched.invalid_in_epoch);
         }
     }
@@ -195,6 +201,8 @@ impl Audit {
 
     /// Restarts the deadlines of the slow tasks that too few operators have signed. A task that they answer quickly
     /// keeps its deadline, so a mute aggregator gains nothing from the bundle's time limit.
+    ///
+    /// Under overload, such a task is dropped once it has expired. Otherwise it is not: the leader may have hidden it from some operators.
     async fn excuse_unsigned_tasks(&self) {
         let slow: Vec<(TaskId, Duration)> =
             self.tasks.lock().iter().filter_map(|(id, watched)| Some((*id, watched.calls_end?))).collect();
@@ -205,12 +213,18 @@ impl Audit {
         let ctx = &self.ctx;
         let now = ctx.now();
         let task = ctx.ledger.read(|state| state.tasks.get(&id.0).filter(|task| task.id() == id).cloned());
+        let has_expired = task.as_ref().is_some_and(|task| task.phase == Phase::Closed(Outcome::Expired))
+            && ctx.rules().endings_need_approval();
         let is_unsigned = match task {
             Some(task) if task.certificates.is_empty() => !is_signed(ctx, &task).await,
             _ => false,
         };
         let mut tasks = self.tasks.lock();
         let Some(watched) = tasks.get_mut(&id) else { return };
+        if is_unsigned && has_expired && watched.is_overloaded {
+            tasks.remove(&id);
+            return;
+        }
         watched.calls_end = (is_unsigned && now < calls_end).then_some(calls_end);
         if is_unsigned {
             watched.deadline = watched.deadline.restart(now.min(calls_end));
@@ -221,18 +235,18 @@ impl Audit {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let due: Vec<_> = self.tasks.lock().extract_if(.., |_, watched| watched.deadline.at <= now).collect();
-        for (id, WatchedTask { deadline, invalid_in_epoch, calls_end }) in due {
+        for (id, watched) in due {
             let unknown = |state: &State| {
                 let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-                (verdict(state, task, invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
+                (verdict(state, task, watched.invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
             };
             let Some(task) = ctx.ledger.read(unknown) else { continue };
             if !self.lacks_result(&task).await {
                 continue;
             }
-            let deadline = self.report(Work::Result(id.0), deadline, None);
+            let deadline = self.report(Work::Result(id.0), watched.deadline, None);
             if task.is_unsettled() {
-                self.tasks.lock().insert(id, WatchedTask { deadline, invalid_in_epoch, calls_end });
+                self.tasks.lock().insert(id, WatchedTask { deadline, ..watched });
             }
         }
     }
