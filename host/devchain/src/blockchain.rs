@@ -257,7 +257,7 @@ impl Blockchain {
         let max_gas = request.gas.unwrap_or(self.fork.block_gas());
         let gas_used_with = |limit: u64| {
             let block = block_env(self.fork, head.number + 1, self.next_timestamp(), head.hash);
-            let transaction = unsigned(from, &request, limit);
+            let transaction = unsigned(from, self.nonce(from), &request, limit);
             evm::simulate(self.view(head.number), self.rules(Purpose::Estimate), block, transaction)
                 .map(|done| done.gas)
         };
@@ -285,7 +285,8 @@ impl Blockchain {
         let head = self.blocks.head.block;
         let block = block_env(fork, head.number + 1, self.next_timestamp(), head.hash);
         let rules = Rules { fork, ..self.rules(Purpose::Estimate) };
-        evm::profile(self.view(head.number), rules, block, unsigned(from, request, TRANSACTION_GAS), landmarks)
+        let transaction = unsigned(from, self.nonce(from), request, TRANSACTION_GAS);
+        evm::profile(self.view(head.number), rules, block, transaction, landmarks)
     }
 
     /// Puts a signed transaction (EIP-2718) into the pool, unless it is mined already.
@@ -452,9 +453,11 @@ fn randomness(parent: B256) -> B256 {
     keccak256([b"randomness".as_slice(), parent.as_slice()].concat())
 }
 
-fn unsigned(from: Address, request: &TransactionRequest, gas_limit: u64) -> TxEnv {
+/// The nonce is not checked, but it selects a new contract's address. Under Amsterdam, an existing account there would lower the cost.
+fn unsigned(from: Address, nonce: u64, request: &TransactionRequest, gas_limit: u64) -> TxEnv {
     TxEnv::builder()
         .caller(from)
+        .nonce(nonce)
         .kind(request.to.map_or(TxKind::Create, TxKind::Call))
         .data(request.data.clone())
         .value(request.value)

@@ -372,8 +372,11 @@ async fn under_amsterdam_the_code_of_a_contract_may_cost_more_than_the_gas_cap()
         data: Bytes::from_static(&[0x61, 0x5d, 0xc0, 0x5f, 0xf3]),
         ..TransactionRequest::default()
     };
-    let signed = chain.prepare(&wallet(1), &request, 0, 0).await.unwrap();
-    assert!(signed.fees_and_gas().unwrap().1 > 24_000 * 1_530);
-    chain.send(&signed).await.unwrap();
-    assert!(chain.receipt(signed.hash).await.unwrap().unwrap().success);
+    // Such a limit has no margin, so the second estimate must not count on the first contract's account.
+    for nonce in 0..2 {
+        let signed = chain.prepare(&wallet(1), &request, nonce, 0).await.unwrap();
+        assert!(signed.fees_and_gas().unwrap().1 > 24_000 * 1_530);
+        chain.send(&signed).await.unwrap();
+        assert!(chain.receipt(signed.hash).await.unwrap().unwrap().success, "nonce {nonce}");
+    }
 }
