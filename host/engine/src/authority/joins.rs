@@ -105,7 +105,7 @@ impl Authority {
         self.pins.change(&|record| Some(Record { cluster: Some(first.clone()), ..record.filter(lacks_pin)? })).await
     }
 
-    /// Once there are many pins, drops those of accounts that are neither registered nor `members`. Where anybody may register, a stranger
+    /// Once there are many pins, drops those of accounts that are neither registered nor `members`. Where registration is open, an attacker
     /// could otherwise use up the pins by joining and leaving.
     #[eigenshift_env::boxed]
     pub async fn evict_pins(&self, claims: &Claims, members: &BTreeMap<NodeId, Credential>) -> Result<(), NoResponse> {
