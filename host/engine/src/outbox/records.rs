@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use eigenshift_chain::SignedTransaction;
-use eigenshift_ledger::{Phase, State};
+use eigenshift_ledger::command::Intent;
+use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{Address, B256, CollectTree, NodeId};
 
 use super::AllowedCall;
@@ -81,13 +82,20 @@ impl Records {
     }
 }
 
+/// The intents of a task, without those that its aggregator has given up for a new nonce. A worker replaces only the latest transaction,
+/// so a nonce that it has left behind would block the account unless the outbox cancels it.
+fn followed_intents(task: &Task) -> impl DoubleEndedIterator<Item = &Intent> {
+    let latest = task.intents.last().filter(|intent| intent.assignment_epoch == task.assignment_epoch);
+    task.intents.iter().filter(move |intent| latest.is_none_or(|latest| latest.nonce == intent.nonce))
+}
+
 /// The transactions for which somebody waits. A task's new aggregator waits for the latest one, until it sends its own.
 ///
 /// That does not count while the account `is_blocked`: if it became free just as that wait ends, both nodes would pay.
 pub(super) fn wanted_transactions(state: &State, node: NodeId, is_blocked: bool) -> BTreeSet<B256> {
     let tasks = state.unsettled_tasks().filter(|task| task.phase != Phase::Open);
     let count = |aggregator: NodeId| if aggregator == node { usize::MAX } else { usize::from(!is_blocked) };
-    let intents = tasks.flat_map(|task| task.intents.iter().rev().take(count(task.aggregator)));
+    let intents = tasks.flat_map(|task| followed_intents(task).rev().take(count(task.aggregator)));
     intents.map(|intent| intent.tx).chain(state.plans.values().map(|plan| plan.latest.tx)).collect_tree()
 }
 
@@ -96,13 +104,15 @@ pub(super) fn wanted_transactions(state: &State, node: NodeId, is_blocked: bool)
 pub(super) fn intent_nonces(state: &State, node: NodeId, account: Address) -> BTreeSet<u64> {
     let tasks = state.live_tasks().filter(|task| task.aggregator == node && task.phase != Phase::Open);
     let own =
-        tasks.flat_map(|task| task.intents.iter().filter(|intent| intent.assignment_epoch == task.assignment_epoch));
+        tasks.flat_map(|task| followed_intents(task).filter(|intent| intent.assignment_epoch == task.assignment_epoch));
     own.filter(|intent| intent.sender == account).map(|intent| intent.nonce).collect_tree()
 }
 
 #[cfg(test)]
 mod tests {
     use eigenshift_chain::TransactionRequest;
+    use eigenshift_ledger::Command;
+    use eigenshift_ledger::settings::Mode;
     use eigenshift_types::Bytes;
 
     use super::*;
@@ -135,10 +145,7 @@ mod tests {
         let sender = sim.state().tasks[&0].intents[0].sender;
         let [first, second] = [0, 1].map(|operator| sim.operators[operator].node);
         assert_eq!([sender, Address::repeat_byte(99)].map(|own| intent_nonces(sim.state(), first, own).len()), [1, 0]);
-        sim.log_as(
-            0,
-            &eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true },
-        );
+        sim.log_as(0, &Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true });
         assert!(
             intent_nonces(sim.state(), second, sender).is_empty(),
             "another member recorded this account as the sender"
@@ -154,10 +161,35 @@ mod tests {
         sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
         sim.log_as(0, &sim.intent(0, 3, 1));
         assert_eq!(wanted_transactions(sim.state(), first, true), [B256::repeat_byte(1)].into());
-        let assign =
-            eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true };
+        let assign = Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true };
         sim.log_as(0, &assign);
         assert!(wanted_transactions(sim.state(), first, true).is_empty());
+    }
+
+    #[test]
+    fn a_nonce_is_given_up_when_its_last_task_has_moved_to_another_one() {
+        let mut sim = Sim::with(|settings| {
+            settings.rotation.mode = Mode::Assignment;
+            settings.max_open_tasks = 2;
+        });
+        let node = sim.operators[0].node;
+        for task in 0..2 {
+            sim.log_as(0, &sim.create(task, true));
+            sim.log_as(0, &Command::Assign { task, aggregator: node, assignment_epoch: 1, idle: true });
+            sim.log_as(0, &sim.certify(task, "k", &[0, 1, 2], 1));
+            sim.log_as(0, &sim.intent(task, 1, 1));
+        }
+        let sender = sim.state().tasks[&0].intents[0].sender;
+        let followed = |sim: &Sim| {
+            let wanted = wanted_transactions(sim.state(), node, false).iter().map(|tx| tx[0]).collect::<Vec<_>>();
+            (wanted, Vec::from_iter(intent_nonces(sim.state(), node, sender)))
+        };
+        sim.log_as(0, &sim.intent(0, 2, 2));
+        assert_eq!(followed(&sim), (vec![1, 2], vec![1, 2]), "the second task still follows the batch");
+        sim.log_as(0, &sim.intent(1, 3, 3));
+        assert_eq!(followed(&sim), (vec![2, 3], vec![2, 3]));
+        sim.log_as(0, &sim.intent(1, 3, 4));
+        assert_eq!(followed(&sim), (vec![2, 3, 4], vec![2, 3]), "a replaced transaction may still be mined");
     }
 
     #[test]

@@ -172,6 +172,17 @@ fn transactions_from_before_a_restart_are_not_taken_for_another_programs() {
 }
 
 #[test]
+fn a_lost_transaction_from_before_a_restart_blocks_later_ones_only_while_a_task_follows_it() {
+    let mut world = World::with(&[("a", 5, 201), ("a", 6, 201)]);
+    world.slot(5).signed = None;
+    world.seen.pending = 5;
+    assert_eq!(world.after(10), [(6, Rebroadcast)]);
+    let lost = world.slot(5).tx;
+    world.sender.wanted.remove(&lost);
+    assert_eq!(world.after(1), [(5, Cancel), (6, Rebroadcast)]);
+}
+
+#[test]
 fn an_endpoint_that_drops_transactions_gets_them_again_but_with_bounded_tips() {
     let mut world = World::with(&[("a", 5, 201), ("a", 6, 201)]);
     world.slot(6).fees = Some(Fees { max: 201, tip: 8 });
