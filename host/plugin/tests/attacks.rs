@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use eigenshift_env::memory::{pin_mmap_threshold, trim_heap};
 use eigenshift_plugin::{Compiler, Plugin};
 use eigenshift_testing::sandbox::attacks::{Attack, attacks};
 use eigenshift_testing::sandbox::fixtures::{chain, task};
@@ -26,7 +27,7 @@ use eigenshift_types::logic::CallError;
 
 /// How much a round of all attacks may leave allocated.
 const MAX_LEAKED_HEAP_BYTES: usize = 256 * 1024;
-/// How much a round may add to the memory of the process. The allocator does not return freed memory at once.
+/// How much a round may add to the memory of the process.
 const MAX_PROCESS_GROWTH_MIB: u64 = 32;
 /// Rounds before memory is measured. Wasmtime's pool keeps some memory of each slot after its first use.
 const WARM_UP_ROUNDS: usize = 2;
@@ -92,6 +93,8 @@ unsafe impl GlobalAlloc for Heap {
 
 /// Returns the memory of this process, in MiB.
 fn resident() -> u64 {
+    // How much free memory the allocator keeps depends on the threads' timing.
+    trim_heap();
     // The second field is the resident memory, in pages of 4 KiB.
     let pages: u64 = std::fs::read_to_string("/proc/self/statm").unwrap().split(' ').nth(1).unwrap().parse().unwrap();
     pages * 4 / 1024
@@ -116,6 +119,8 @@ async fn load_despite_deadline(stage: &Stage, attack: &Attack) -> Plugin {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_every_attack_ends_with_its_code_and_its_memory_is_freed() {
+    // The program does the same.
+    pin_mmap_threshold();
     let directory = tempfile::tempdir().unwrap();
     let stage = Stage::new(directory.path(), child(), LONG_DEADLINE).await;
     let brief_directory = tempfile::tempdir().unwrap();
