@@ -1,14 +1,18 @@
 //! How quickly a killed leader or a silent aggregator is replaced, and that a live leader is not.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Slowness;
-use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_ledger::{Phase, State, Task, TriggerId};
+use futures::future::join;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, Order, until};
-use crate::report::fail;
+use crate::cluster::{BLOCK_INTERVAL, Cluster, Order, until};
+use crate::endpoint::Health;
+use crate::report::{fail, untested};
 use crate::rounds;
 use crate::scenarios::{elected, until_elected, wait_for};
 use crate::storm::{Acknowledged, isolate, recover, request};
@@ -17,6 +21,9 @@ pub const OPERATORS: u64 = 4;
 
 /// From the kill to the last certificate. Mining the answers takes additional blocks.
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// From the loss of a plan's sender to the confirmation of another transaction.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn is_uncertified(task: &Task) -> bool {
     task.phase == Phase::Open && task.certificates.is_empty()
@@ -75,6 +82,46 @@ pub async fn aggregator_silent(cluster: Arc<Cluster>) {
     wait_for("its task is reassigned", || (!aggregates()).then_some(())).await;
     until(RULE, FAILOVER_TIMEOUT, || leader.read(uncertified)).await;
     isolate(&cluster, victim.number, 0, false);
+    recover(&cluster).await;
+}
+
+/// The leader records a transaction that never reaches the chain, and is lost. Each later term is shorter than `reassign-grace`.
+pub async fn plan_orphaned(cluster: Arc<Cluster>) {
+    const RULE: &str = "a planned task is created although leadership keeps moving";
+    cluster.calm.store(true, Ordering::Relaxed);
+    wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
+    cluster.set_endpoints(Health::DropsTransactions);
+    let key = "orphan".to_owned();
+    request(Arc::clone(&cluster), 1, key.clone(), Acknowledged::default()).await;
+    let trigger = TriggerId::Request { key };
+    let planned_sender = |handle: AvsHandle| handle.read(|state| Some(state.plans.get(&trigger)?.latest.sender));
+    let sender = wait_for("a transaction is planned", || cluster.handles().find_map(planned_sender)).await;
+    let (lost, others): (Vec<_>, Vec<_>) =
+        cluster.operators.iter().partition(|operator| operator.keys.wallet.address() == sender);
+    lost.iter().for_each(|operator| isolate(&cluster, operator.number, 0, true));
+    others.iter().for_each(|operator| operator.endpoint.set(Health::Healthy));
+
+    let handles = || others.iter().filter_map(|operator| operator.handle());
+    let term = || handles().map(|handle| handle.group().health().term).max().unwrap_or_default();
+    let first_term = term();
+    let is_created = || handles().any(|handle| handle.read(|state| state.triggers.contains(&trigger)));
+    let keep_rotating = async {
+        while !is_created() {
+            if let Some(leader) = handles().find(AvsHandle::leads)
+                && let Some(next) = leader.read(State::next_voter)
+            {
+                drop(leader.group().transfer_leadership(next).await);
+            }
+            sleep(2 * BLOCK_INTERVAL).await;
+        }
+    };
+    let created = until(RULE, TAKEOVER_TIMEOUT, || (!is_created()).then(|| format!("term {} has begun", term())));
+    join(keep_rotating, created).await;
+    if term() < first_term + 3 {
+        untested("leadership moves while the plan is open");
+    }
+    cluster.set_endpoints(Health::Healthy);
+    lost.iter().for_each(|operator| isolate(&cluster, operator.number, 0, false));
     recover(&cluster).await;
 }
 

@@ -684,6 +684,11 @@ fn responses_follow_a_task_that_is_taken_from_a_silent_aggregator() {
 }
 
 #[test]
+fn a_lost_leaders_planned_transaction_is_replaced_although_leadership_keeps_moving() {
+    passes_with(&["--scenario", "plan-orphaned", "--nodes", "4"]);
+}
+
+#[test]
 fn resets_and_slow_links_cause_no_election() {
     passes("failover-not-after-resets");
 }

@@ -31,8 +31,8 @@ pub(crate) struct Duties {
     pub aggregate: BTreeMap<TaskIndex, (u64, u64)>,
     /// Submit the result on chain and close the task. See `submit`.
     pub submit: BTreeMap<TaskId, Progress>,
-    /// Track the transaction that creates a task on chain. See `create::planned`.
-    pub follow: BTreeMap<TriggerId, ()>,
+    /// Track the transaction that creates a task on chain. The value is whether this node leads. See `create::planned`.
+    pub follow: BTreeMap<TriggerId, bool>,
 }
 
 /// Where a task's responses go now, and which response keys are certified already.
@@ -87,9 +87,7 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
         }
     }
     // A planned task (one whose creating transaction is not confirmed yet) has no aggregator, so the leader tracks that transaction.
-    if local.leads {
-        duties.follow.extend(state.plans.keys().map(|trigger| (trigger.clone(), ())));
-    }
+    duties.follow.extend(state.plans.keys().map(|trigger| (trigger.clone(), local.leads)));
     duties
 }
 

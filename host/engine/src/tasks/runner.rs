@@ -71,8 +71,7 @@ impl Runner {
             );
             respond_workers.reconcile(&ctx.env, respond, worker(ctx, responder, respond_span, Responder::respond));
             submit_workers.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
-            let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
-            plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
+            plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, planned::follow));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
                 let outvoted = &responder.audit.health.outvoted;

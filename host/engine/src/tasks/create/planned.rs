@@ -13,6 +13,7 @@ use eigenshift_ledger::command::{Cause, Command, PlanTask};
 use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
+use tokio::sync::watch;
 
 use crate::context::AvsContext;
 use crate::context::blocks::is_confirmed;
@@ -45,16 +46,28 @@ pub(crate) async fn record_and_send(
     outbox.record_and_send(call, replaced, plan).await
 }
 
-/// Advances a trigger's plan after each block, until the worker is cancelled.
-pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
+/// Advances a trigger's plan whenever this node leads, until the worker is cancelled.
+pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId, mut leads: watch::Receiver<bool>) {
+    // A term may be shorter than the grace period. If each term started that period again, it would never end.
+    let mut plan_state = PlanState::default();
+    loop {
+        let is_leader = *leads.borrow_and_update();
+        tokio::select! {
+            biased;
+            changed = leads.changed() => if changed.is_err() { return },
+            () = advance_each_block(&outbox, &trigger, &mut plan_state), if is_leader => return,
+        }
+    }
+}
+
+async fn advance_each_block(outbox: &Arc<Outbox>, trigger: &TriggerId, plan_state: &mut PlanState) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
-    let mut plan_state = PlanState::default();
     let mut failures = Failures::new(Counter::PlanFailure, "failed to track the transaction that creates the task");
     loop {
         heads.mark_unchanged();
-        if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned()) {
-            let result = advance_plan(&outbox, &plan, &mut plan_state).await;
+        if let Some(plan) = ctx.ledger.read(|state| state.plans.get(trigger).cloned()) {
+            let result = advance_plan(outbox, &plan, plan_state).await;
             failures.record(&ctx.counters, ctx.now(), &result);
             if result.is_err() {
                 ctx.counters.add(Counter::Plan, "failed");
@@ -191,7 +204,7 @@ enum Step {
     Close,
 }
 
-/// The leader's in-memory state for a plan.
+/// What this node has seen of a plan in its terms as leader.
 #[derive(Default)]
 struct PlanState {
     waiting: StatusSince,

@@ -32,7 +32,7 @@ impl Nodes {
 /// How many tasks a node responds to, aggregates and submits, and how many plans it follows.
 fn count(state: &State, node: NodeId) -> [usize; 4] {
     let Duties { respond, aggregate, submit, follow } = Nodes::default().duties(state, node);
-    [respond.len(), aggregate.len(), submit.len(), follow.len()]
+    [respond.len(), aggregate.len(), submit.len(), follow.values().filter(|leads| **leads).count()]
 }
 
 /// A cluster with one open task, its aggregator, and another node.
