@@ -317,8 +317,9 @@ async fn requests_get_at_most_every_second_place_while_a_timer_waits() {
     let requests = (0..3).map(|number| handle.request_task(number.to_string(), Bytes::new()));
     let work = async {
         // Each task stays open until the leader has seen that the timer is at capacity.
-        for index in 0.. {
-            wait(handle, "a task", |state| state.live_task(index).map(drop)).await;
+        loop {
+            // A trigger that loses the race for the capacity leaves its index unused.
+            let index = wait(handle, "a task", |state| state.live_tasks().next().map(|task| task.spec.index)).await;
             let looks = probe.timer_looks();
             until("the leader looks at its timers", || probe.timer_looks() > looks + 1).await;
             cluster.expire(index).await;
