@@ -57,8 +57,8 @@ async fn a_new_node_without_a_member_to_ask_does_not_start_and_can_bootstrap_a_c
     let cluster = Cluster::prepare(&Plan::of(1)).await;
     let operator = &cluster.operators[0];
     let mut options = cluster.node_options(0, &operator.directory);
-    // The second start must get the same port.
-    options.http = std::net::TcpListener::bind(options.http).unwrap().local_addr().unwrap();
+    // The second start must get the same port. The operator has its own IP address, and the system assigns no port this low.
+    options.http.set_port(17_321);
     let manager = manager(&cluster, 0, options.clone(), callbacks());
     let account = operator.keys.wallet.address();
     let refused = within("the refusal", manager.initialize_raft_rpc_server(false, account)).await;
