@@ -144,14 +144,14 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
         // An open plan keeps its nonce, which would block all later transactions of the account.
         Err(IntentError::Chain(Error::Reverted(data))) => {
             let is_queued = outbox.pending_tx(latest.tx).is_some_and(|pending| pending.is_queued);
-            if is_queued || head <= plan_state.reverted_since.get_or_insert(head).saturating_add(grace) {
+            if is_queued || head <= first_seen(&mut plan_state.reverting, latest.tx, head).saturating_add(grace) {
                 return Ok(outbox.ensure_sent(latest.tx).await?);
             }
             let why = ctx.active_logic().map_or_else(|| revert::explain(&data), |logic| logic.explain_revert(&data));
             tracing::warn!(?trigger, "no task created: its transaction reverts in simulation: {why}");
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
-        sent => sent.map(|_| plan_state.reverted_since = None).map_err(SubmitError::Intent),
+        sent => sent.map(drop).map_err(SubmitError::Intent),
     }
 }
 
@@ -207,13 +207,20 @@ enum Step {
 /// What this node has seen of a plan in its terms as leader.
 #[derive(Default)]
 struct PlanState {
-    waiting: StatusSince,
-    /// The block number at which a new transaction first reverted in simulation.
-    reverted_since: Option<u64>,
+    /// The plan's latest transaction and its status.
+    waiting: Since<(B256, TxStatus)>,
+    /// The transaction whose replacement reverts in simulation.
+    reverting: Since<B256>,
 }
 
-/// A transaction that this node cannot rebroadcast, its status, and the block number at which this node first saw that status.
-type StatusSince = Option<((B256, TxStatus), u64)>;
+/// A value, and the block number since which this node has seen no other.
+type Since<T> = Option<(T, u64)>;
+
+/// Records that `value` is seen at `head`, and returns the block number since which no other value was seen.
+fn first_seen<T: PartialEq>(since: &mut Since<T>, value: T, head: u64) -> u64 {
+    since.take_if(|(known, _)| *known != value);
+    since.get_or_insert((value, head)).1
+}
 
 /// Decides the leader's next step while none of a plan's transactions is mined. Waits `grace` blocks for a transaction that this node
 /// cannot rebroadcast.
@@ -222,11 +229,9 @@ fn next(
     tx_status: TxStatus,
     known: Option<PendingTx>,
     (head, grace): (u64, u64),
-    waiting: &mut StatusSince,
+    waiting: &mut Since<(B256, TxStatus)>,
 ) -> Step {
-    let observed_status = (plan.latest.tx, tx_status);
-    waiting.take_if(|(known, _)| *known != observed_status);
-    let has_waited = head >= waiting.get_or_insert((observed_status, head)).1.saturating_add(grace.max(1));
+    let has_waited = head >= first_seen(waiting, (plan.latest.tx, tx_status), head).saturating_add(grace.max(1));
     let replaced = match (tx_status, known) {
         (TxStatus::Own, Some(sent)) if !sent.is_stuck => return Step::KeepPending,
         (TxStatus::Own, Some(sent)) => Some(sent.replaced),
@@ -314,5 +319,13 @@ mod tests {
         assert_eq!(at(&plan, TxStatus::Lost, 25), Step::Wait, "it is mined, and the endpoint lacks the receipt");
         at(&plan, TxStatus::Own, 26);
         assert_eq!(at(&plan, TxStatus::Lost, 40), Step::Wait, "a reorg dropped it, and it was mined again");
+    }
+
+    /// Another leader may record a transaction between two terms of this node. An earlier revert must not shorten that transaction's time.
+    #[test]
+    fn a_revert_counts_only_against_the_transaction_that_it_would_have_replaced() {
+        let mut reverting = PlanState::default().reverting;
+        let reverts = [(1, 10), (1, 14), (2, 30), (2, 33)];
+        assert_eq!(reverts.map(|(tx, head)| first_seen(&mut reverting, B256::repeat_byte(tx), head)), [10, 10, 30, 30]);
     }
 }
