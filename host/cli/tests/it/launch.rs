@@ -41,6 +41,7 @@ sol! {
     function fee(uint32 callbackGas) returns (uint256);
     function count() returns (uint32);
     function answers(uint32 index) returns (uint256);
+    function isRefundable(address sender) returns (bool);
     event Refunded(uint32 indexed index, address indexed sender, uint256 amount);
 
     function mint(address account, uint256 amount);
@@ -70,6 +71,10 @@ async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>)
         if rehearsal.has_batch() {
             rehearsal.execute_batch().await;
         }
+    }
+    let contract = rehearsal.locked("service-manager");
+    for sender in operators.iter().map(|operator| operator.sender.address()) {
+        assert!(read(&rehearsal.payer(), contract, &isRefundableCall { sender }).await, "{sender} gets no refunds");
     }
     rehearsal.until_table_has(&operators).await;
     (rehearsal, operators)
@@ -101,8 +106,12 @@ async fn ask_and_wait(rehearsal: &Rehearsal, number: u64) -> Question {
 
 /// Checks that the account that sent an answer has lost no money with it.
 async fn check_refund(rehearsal: &Rehearsal, operators: &[Operator], index: u32) {
-    let logs = rehearsal.events(rehearsal.locked("service-manager"), Refunded::SIGNATURE_HASH).await;
-    let log = logs.iter().find(|log| log.topics[1] == B256::from(U256::from(index))).expect("the answer has a refund");
+    // While anvil mines a block, a call at the previous one already sees the new state. So an answer can precede its log.
+    let refunded = async || {
+        let logs = rehearsal.events(rehearsal.locked("service-manager"), Refunded::SIGNATURE_HASH).await;
+        logs.into_iter().find(|log| log.topics[1] == B256::from(U256::from(index)))
+    };
+    let log = rehearsal.until("the answer has a refund", refunded).await;
     let sender = Address::from_word(log.topics[2]);
     let operator = operators.iter().find(|operator| operator.sender.address() == sender).unwrap();
     let balance = async |block: u64| -> U256 {
