@@ -77,12 +77,15 @@ async fn check_commands(workspace: &Workspace, machine: &Machine, task: u32) {
     let key = signing_key(machine.operator, 0).address();
     assert!(said.contains(&format!("signing key  {key}")) && said.ends_with("nothing is missing\n"), "{said}");
 
-    // On a busy machine, members are slow at times, and the doctor is right to call the disk slow.
+    // On a busy machine, the doctor is right to call the disk or the node slow. A member reports slowness only if it
+    // knows of no other issue.
+    let is_about_speed = |line: &&str| line.contains("use a local SSD") || line.contains("with this node: slow: ");
     let is_healthy = async || {
         let doctor = machine.command(&["doctor"]);
-        let has_only_a_slow_disk = doctor.out.matches("BAD ").count() == 1 && doctor.out.contains("use a local SSD");
-        doctor.out.lines().filter(|line| line.contains("BAD ")).for_each(|line| eprintln!("{line}"));
-        (doctor.code == Some(0) || has_only_a_slow_disk).then_some(())
+        let failures: Vec<&str> = doctor.out.lines().filter(|line| line.contains("BAD ")).collect();
+        failures.iter().for_each(|line| eprintln!("{line}"));
+        let is_only_slow = !failures.is_empty() && failures.iter().all(is_about_speed);
+        (doctor.code == Some(0) || is_only_slow).then_some(())
     };
     workspace.testbed.until("the doctor finds nothing bad", is_healthy).await;
 
