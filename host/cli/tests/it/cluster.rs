@@ -11,7 +11,7 @@ use eigenshift_types::{Certificate, NodeId, Outcome};
 use serde_json::Value;
 
 use crate::nodes::{BASE_BLOCK_INTERVAL, OPERATORS, Workspace};
-use crate::program::eigenshift;
+use crate::program::{eigenshift, is_healthy_or_slow};
 
 const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
 
@@ -547,13 +547,8 @@ async fn a_node_reports_a_degraded_cluster_without_leaking_secrets() {
     let workspace = &cluster.workspace;
     let answers = |part: &str| workspace.page(1, "/readyz").filter(|answer| answer.contains(part));
     workspace.until("operator 1 is ready", async || answers("\"ready\":true")).await;
-    // On a busy machine, members are slow at times, and the doctor is right to call the disk slow.
-    let is_healthy = async || {
-        let doctor = workspace.command(1, &["doctor"]);
-        let has_only_a_slow_disk = doctor.out.matches("BAD ").count() == 1 && doctor.out.contains("use a local SSD");
-        (doctor.code == Some(0) || has_only_a_slow_disk).then_some(doctor.out)
-    };
-    let said = workspace.until("the doctor finds nothing bad", is_healthy).await;
+    let is_healthy = async || Some(workspace.command(1, &["doctor"])).filter(is_healthy_or_slow);
+    let said = workspace.until("the doctor finds nothing bad", is_healthy).await.out;
     assert!(said.contains("the operator is registered") && said.contains("reaches this node"), "{said}");
     assert!(said.contains("note  price-oracle tally: the service manager is not an AvsBase"), "{said}");
 

@@ -14,6 +14,7 @@ use eigenshift_testing::process::alone;
 
 use self::workspace::{Avs, TOKENS, WITH_WEB3SIGNER, Workspace, signing_key, write_key};
 use crate::machines::{Machine, wallet};
+use crate::program::is_healthy_or_slow;
 
 /// An operator that has no node.
 const OUTSIDER: u8 = 9;
@@ -77,16 +78,7 @@ async fn check_commands(workspace: &Workspace, machine: &Machine, task: u32) {
     let key = signing_key(machine.operator, 0).address();
     assert!(said.contains(&format!("signing key  {key}")) && said.ends_with("nothing is missing\n"), "{said}");
 
-    // On a busy machine, the doctor is right to call the disk or the node slow. A member reports slowness only if it
-    // knows of no other issue.
-    let is_about_speed = |line: &&str| line.contains("use a local SSD") || line.contains("with this node: slow: ");
-    let is_healthy = async || {
-        let doctor = machine.command(&["doctor"]);
-        let failures: Vec<&str> = doctor.out.lines().filter(|line| line.contains("BAD ")).collect();
-        failures.iter().for_each(|line| eprintln!("{line}"));
-        let is_only_slow = !failures.is_empty() && failures.iter().all(is_about_speed);
-        (doctor.code == Some(0) || is_only_slow).then_some(())
-    };
+    let is_healthy = async || is_healthy_or_slow(&machine.command(&["doctor"])).then_some(());
     workspace.testbed.until("the doctor finds nothing bad", is_healthy).await;
 
     workspace.finalized(machine, task).await;
