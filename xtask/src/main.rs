@@ -18,7 +18,7 @@
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
 //! - `openapi`: checks a real node against its OpenAPI documents.
 //! - `shipping`: runs the tests that need a real OCI registry.
-//! - `releases`: compares this checkout with earlier releases.
+//! - `releases`: compares this checkout with earlier releases. `update`: updates the lock files.
 //!
 //! # Guarantees
 //! - Each command sets up what it needs, says what it installs, and installs it once.
@@ -61,6 +61,7 @@ mod shipping;
 mod sim;
 mod stages;
 mod suite;
+mod update;
 mod walkthroughs;
 
 use std::process::{ExitCode, Stdio};
@@ -155,6 +156,8 @@ enum Command {
         #[arg(value_parser = PossibleValuesParser::new(RELEASES.map(|release| release.version)))]
         release: String,
     },
+    /// Update the lock files of Cargo, npm and Go
+    Update,
     /// Print the path of anvil, the local chain; install it if it is missing
     Anvil,
     /// Print the path of a file with EigenLayer's contracts, for tests; create it if it is missing
@@ -239,6 +242,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Freeze { release } => {
             releases::freeze(workspace, Release::named(&release).context("unknown release")?)
         }
+        Command::Update => update::command(workspace),
         // Scripts read these paths, so nothing else may go to standard output.
         Command::Anvil => chain_tools::install(workspace).map(|tools| println!("{}", tools.anvil.display())),
         Command::Eigenlayer => eigenlayer::contracts(workspace).map(|file| println!("{}", file.display())),

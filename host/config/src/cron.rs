@@ -4,7 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, de};
 
 const MAX_BYTES: usize = 256;
@@ -42,9 +44,9 @@ pub enum CronError {
     NeverFires,
 }
 
-fn utc(time: u64) -> Option<DateTime<Utc>> {
+fn utc(time: u64) -> Option<DateTime> {
     let seconds = i64::try_from(time).ok().filter(|_| time < END_OF_CALENDAR)?;
-    DateTime::from_timestamp(seconds, 0)
+    Some(Offset::UTC.to_datetime(Timestamp::from_second(seconds).ok()?))
 }
 
 impl Cron {
@@ -57,7 +59,7 @@ impl Cron {
     #[must_use]
     pub fn last_firing(&self, time: u64) -> Option<u64> {
         let found = self.parsed.find_previous_occurrence(&utc(time)?, true).ok()?;
-        u64::try_from(found.timestamp()).ok()
+        u64::try_from(Offset::UTC.to_timestamp(found).ok()?.as_second()).ok()
     }
 
     /// `croner`'s own search gives up only after thousands of years.
@@ -118,8 +120,8 @@ mod tests {
     use super::*;
 
     fn time(text: &str) -> u64 {
-        let parsed: DateTime<Utc> = format!("{text}Z").parse().unwrap();
-        parsed.timestamp().try_into().unwrap()
+        let parsed: Timestamp = format!("{text}Z").parse().unwrap();
+        parsed.as_second().try_into().unwrap()
     }
 
     /// Nodes must agree on these, so a new version of `croner` must not change them.

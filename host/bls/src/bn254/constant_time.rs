@@ -84,7 +84,7 @@ fn split(scalar: &U256) -> [i128; 2] {
         let low: U128 = number.resize();
         u128::from(low).cast_signed()
     };
-    let [first, second] = RATIOS.map(|ratio| truncated(&scalar.mul_wide(&ratio).1.shr_vartime(64)));
+    let [first, second] = RATIOS.map(|ratio| truncated(&scalar.widening_mul(&ratio).1.shr_vartime(64)));
     // The products overflow, but the differences fit.
     let low = truncated(scalar).wrapping_sub(first.wrapping_mul(A)).wrapping_sub(second.wrapping_mul(B));
     let high = first.wrapping_mul(B).wrapping_sub(second.wrapping_mul(C));

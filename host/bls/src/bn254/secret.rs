@@ -4,9 +4,8 @@ use std::fmt;
 
 use ark_bn254::{G1Affine, G2Affine};
 use ark_ec::AffineRepr;
-use crypto_bigint::{Encoding, U256, Zero};
+use crypto_bigint::{CtLt, CtSelect, U256};
 use eigenshift_types::{B256, OperatorId};
-use subtle::{ConditionallySelectable, ConstantTimeLess};
 use zeroize::{Zeroize, Zeroizing};
 
 use super::constant_time::{multiply_g1, multiply_g2};
@@ -23,7 +22,7 @@ pub struct SecretKey(U256);
 
 impl Drop for SecretKey {
     fn drop(&mut self) {
-        self.0.as_words_mut().zeroize();
+        self.0.as_mut_words().zeroize();
     }
 }
 
@@ -38,7 +37,7 @@ impl SecretKey {
     /// reducing them silently would give a key that its owner does not expect.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, DecodeError> {
         let key = Self(U256::from_be_slice(bytes));
-        let is_in_range = !key.0.is_zero() & key.0.ct_lt(&GROUP_ORDER);
+        let is_in_range = key.0.is_nonzero() & key.0.ct_lt(&GROUP_ORDER);
         if bool::from(is_in_range) { Ok(key) } else { Err(DecodeError::SecretOutOfRange) }
     }
 
@@ -59,7 +58,7 @@ impl SecretKey {
         loop {
             fill(wide.as_mut_slice());
             let key = Self(reduce(wide.as_slice()));
-            if !bool::from(key.0.is_zero()) {
+            if bool::from(key.0.is_nonzero()) {
                 return key;
             }
         }
@@ -68,7 +67,7 @@ impl SecretKey {
     /// Returns the secret scalar, 32 bytes big-endian. Use it only to write a key file.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
-        Zeroizing::new(self.0.to_be_bytes())
+        Zeroizing::new(self.0.to_be_bytes().into())
     }
 
     /// Returns the G1 public key, which contracts aggregate. The operator id is its hash.
@@ -99,7 +98,7 @@ fn reduce(bytes: &[u8]) -> U256 {
     let bits = bytes.iter().flat_map(|&byte| (0..8_u32).rev().map(move |shift| (byte >> shift) & 1));
     bits.fold(U256::ZERO, |remainder, bit| {
         let next = remainder.wrapping_add(&remainder).wrapping_add(&U256::from_u8(bit));
-        U256::conditional_select(&next.wrapping_sub(&GROUP_ORDER), &next, next.ct_lt(&GROUP_ORDER))
+        next.wrapping_sub(&GROUP_ORDER).ct_select(&next, next.ct_lt(&GROUP_ORDER))
     })
 }
 

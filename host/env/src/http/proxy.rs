@@ -217,7 +217,7 @@ impl Proxies {
         if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
             return None;
         }
-        let matcher = Matcher::builder().all(proxy.authority.clone()).no(self.exempt.clone()).build();
+        let matcher = Matcher::builder().all(proxy.authority.clone()).no(self.exempt.clone()).build_lossy();
         matcher.intercept(url).map(|_| proxy)
     }
 }

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::{DateTime, NaiveDate, NaiveTime};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 
 pub(super) const DAY_SECONDS: u32 = 86_400;
@@ -49,17 +51,17 @@ impl FromStr for Day {
     type Err = InvalidDay;
 
     fn from_str(text: &str) -> Result<Self, InvalidDay> {
-        let date = NaiveDate::parse_from_str(text.trim(), "%Y-%m-%d").map_err(|_| InvalidDay)?;
-        let start = u32::try_from(date.and_time(NaiveTime::MIN).and_utc().timestamp()).map_err(|_| InvalidDay)?;
-        let days = start / DAY_SECONDS;
+        let date = Date::strptime("%Y-%m-%d", text.trim()).map_err(|_| InvalidDay)?;
+        let start = Offset::UTC.to_timestamp(date.into()).map_err(|_| InvalidDay)?;
+        let days = u32::try_from(start.as_second()).map_err(|_| InvalidDay)? / DAY_SECONDS;
         if days <= LAST_DAY { Ok(Self(days)) } else { Err(InvalidDay) }
     }
 }
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let start = DateTime::from_timestamp(i64::from(self.start()), 0).ok_or(fmt::Error)?;
-        write!(f, "{}", start.date_naive())
+        let start = Timestamp::from_second(i64::from(self.start())).map_err(|_| fmt::Error)?;
+        write!(f, "{}", Offset::UTC.to_datetime(start).date())
     }
 }
 
