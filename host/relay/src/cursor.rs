@@ -177,4 +177,14 @@ mod tests {
             assert_eq!(store.read().unwrap_err().code(), "relay-cursor-damaged");
         }
     }
+
+    eigenshift_testing::test_each_release!(V0_6.., the_configuration_and_the_cursor_of_a_release_are_read_whole);
+
+    fn the_configuration_and_the_cursor_of_a_release_are_read_whole(release: eigenshift_testing::releases::Release) {
+        let config = crate::config::Config::read(&release.frozen().join("config/every-key.relay.toml")).unwrap();
+        assert_eq!(Vec::from_iter(config.names()), ["shop", "base"]);
+        let cursor = Store::new(&Env::real().disk, &release.frozen().join("relay"), "shop").read().unwrap().unwrap();
+        assert_eq!((cursor.delivered, cursor.refused, cursor.refusals.len()), (1, 1, 1));
+        assert_eq!(cursor.waiting.map(|answer| answer.index), Some(99));
+    }
 }

@@ -51,6 +51,7 @@ declare! { $
     V0_3, release_0_3: "0.3", "b2b2625a683886a12230e2a7b652cf4905cc9042", ledger 4;
     V0_4, release_0_4: "0.4", "ac98ccc442f9a9881c01b895db96d93c09892d24", ledger 5;
     V0_5, release_0_5: "0.5", "4cf98f44ff3e74848baa28baeda9ec48f2994b7b", ledger 6;
+    V0_6, release_0_6: "0.6", "76e0a29d95a05b77644bb5478cab6e1776365afc", ledger 7;
 }
 
 /// The release before this checkout.

@@ -22,8 +22,8 @@ use crate::stages::run::Skipped;
 use crate::suite::{Group, Options, Suite};
 
 /// Plugins whose components are frozen.
-const PLUGINS: [&str; 5] =
-    ["incredible-squaring", "median-weather", "message-attestor", "onchain-squares", "shared-scores"];
+const PLUGINS: [&str; 6] =
+    ["incredible-squaring", "mailbox-avs", "median-weather", "message-attestor", "onchain-squares", "shared-scores"];
 
 /// Programs that were written for a release, and their folders in `sources`. They are targets of the packages that they come from.
 const SOURCES: [(&str, &str); 8] = [
@@ -47,7 +47,7 @@ const KEY_FILES: [(&str, &str); 5] = [
 ];
 
 /// The tests that run a release's programs to write frozen files, each with the file that it writes last.
-const WRITERS: [(&str, &str); 15] = [
+const WRITERS: [(&str, &str); 16] = [
     ("leaves_a_log_and_the_answers_to_it", "ledger.tar.gz"),
     ("leaves_a_pending_batch", "pending-batch.tar.gz"),
     ("leaves_a_shared_map", "shared-map.tar.gz"),
@@ -56,6 +56,7 @@ const WRITERS: [(&str, &str); 15] = [
     ("leaves_questions_of_a_source_chain", "source-chain.tar.gz"),
     ("leaves_questions_of_an_operator_set", "operator-set.tar.gz"),
     ("leaves_release_files_and_descriptors", "shipping-format-2/descriptor.toml"),
+    ("leaves_the_cursor_of_a_relay", "relay/shop.cursor"),
     ("leaves_the_files_of_a_team", "team/plan.json"),
     ("leaves_the_requests_between_members", "requests.txt"),
     ("leaves_the_files_of_a_node", "killed.tar.gz"),

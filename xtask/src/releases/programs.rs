@@ -128,6 +128,12 @@ fn adopt_profiles(workspace: &Workspace, folder: &Path) -> Result<()> {
 }
 
 fn adopt_libraries(workspace: &Workspace, folder: &Path) -> Result<()> {
+    // With its exact version of alloy, the release would compile another copy of it.
+    let alloy = |manifest: &str| manifest.lines().find(|line| line.starts_with("alloy = ")).map(str::to_owned);
+    let manifest = read(&folder.join("Cargo.toml"))?;
+    let lines = alloy(&manifest).zip(alloy(&read(&workspace.root.join("Cargo.toml"))?));
+    let (old, new) = lines.context("a Cargo.toml does not list alloy")?;
+    std::fs::write(folder.join("Cargo.toml"), manifest.replace(&old, &new))?;
     let lock = folder.join("Cargo.lock");
     let theirs = read(&lock)?;
     std::fs::copy(workspace.root.join("Cargo.lock"), &lock)?;

@@ -179,6 +179,8 @@ impl Workspace {
         let manifest = std::fs::read_to_string(components().join("price-oracle.avs.toml")).unwrap();
         let mut manifest: toml::Table = manifest.parse().unwrap();
         manifest["imports"].as_array_mut().unwrap().push("secrets".into());
+        // Releases before 0.6 refuse this key.
+        manifest.remove("call-gas");
         manifest.insert("secrets".to_owned(), vec!["api-key"].into());
         write(self.folder.path(), "api.key", "an-api-key-that-nobody-may-ever-see");
         let path = self.folder.path().join("avs.toml");

@@ -17,7 +17,8 @@ use eigenshift_chain::{Chain, LogFilter, TransactionRequest};
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use eigenshift_testing::nodes::{Anvil, Testbed};
-use eigenshift_testing::process::{Finished, Running, finish, free_port};
+use eigenshift_testing::process::{Finished, Running, finish, free_port, of_release};
+use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::setup::webhook_modules;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{root, targets};
@@ -25,7 +26,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
-use crate::program::eigenshift;
+use crate::program::PROGRAM;
 
 const LOGGED_SQUARES: &str = include_str!("../../../../testing/support/contracts/out/LoggedSquares.json");
 const CHECKER: Address = Address::repeat_byte(0xcc);
@@ -37,6 +38,7 @@ sol! {
 }
 
 struct World {
+    program: PathBuf,
     testbed: Testbed,
     contract: Address,
     port: u16,
@@ -62,7 +64,7 @@ impl World {
         let mut receiver =
             Running::start(node.env("NODE_PATH", webhook_modules()).current_dir(testbed.folder.path()), &log);
         receiver.until(&log, "the receiver listens", |said| said.contains("listening").then_some(()));
-        let world = Self { testbed, contract, port, receiver };
+        let world = Self { program: PROGRAM.into(), testbed, contract, port, receiver };
         let descriptor = format!(
             "format = 1\nid = 'squares'\nchain-id = 31337\nservice-manager = '{contract}'\nregistry = '{CHECKER}'\n\
              publishers = ['{}']\nplugin = 'oci://127.0.0.1:1/squares@sha256:{}'\n",
@@ -99,7 +101,7 @@ impl World {
     }
 
     fn command(&self, relay: &str, words: &str) -> Command {
-        eigenshift(self.testbed.folder.path(), format!("relay {words} --config {relay}.toml").split(' '))
+        of_release(&self.program, self.testbed.folder.path(), format!("relay {words} --config {relay}.toml").split(' '))
     }
 
     fn finish(&self, relay: &str, words: &str) -> Finished {
@@ -180,6 +182,18 @@ impl World {
             calls,
         };
         self.send(vec![batch.abi_encode()]).await;
+    }
+
+    /// For one transaction, the contract only logs `Answered(99, "")`. No log has that question.
+    async fn answer_unasked(&self) {
+        let node = &self.testbed.chain_node;
+        let code = node.rpc("eth_getCode", json!([self.contract, "latest"])).unwrap();
+        let logger = format!("0x602060005260637f{:x}60406000a200", Answered::SIGNATURE_HASH);
+        node.rpc("anvil_setCode", json!([self.contract, logger])).unwrap();
+        node.mine();
+        self.send(vec![Vec::new()]).await;
+        node.rpc("anvil_setCode", json!([self.contract, code])).unwrap();
+        node.mine();
     }
 
     /// The finalized block is two behind the head.
@@ -326,15 +340,7 @@ async fn feature_neither_a_size_limit_nor_a_missing_question_blocks_a_webhook() 
     world.port = port;
     let questions = world.ask(2).await;
     world.answer(&questions[0]).await;
-    // For one transaction, the contract only logs `Answered(99, "")`. No log has that question.
-    let node = &world.testbed.chain_node;
-    let code = node.rpc("eth_getCode", json!([world.contract, "latest"])).unwrap();
-    let logger = format!("0x602060005260637f{:x}60406000a200", Answered::SIGNATURE_HASH);
-    node.rpc("anvil_setCode", json!([world.contract, logger])).unwrap();
-    node.mine();
-    world.send(vec![Vec::new()]).await;
-    node.rpc("anvil_setCode", json!([world.contract, code])).unwrap();
-    node.mine();
+    world.answer_unasked().await;
     world.answer(&questions[1]).await;
     world.finalize();
 
@@ -356,6 +362,27 @@ async fn feature_neither_a_size_limit_nor_a_missing_question_blocks_a_webhook() 
         expected.insert("omitted".to_owned(), json!(omitted));
         assert_eq!(pair[1].1, Value::Object(expected));
     }
+}
+
+/// The cursor has a delivered answer, a skipped one and a waiting one.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
+async fn leaves_the_cursor_of_a_relay() {
+    let world = World { program: releases::program("eigenshift"), ..World::start().await };
+    world.answer(&world.ask(1).await[0]).await;
+    world.answer_unasked().await;
+    world.answer_unasked().await;
+    world.finalize();
+    world.configure("relay", "squares.toml", "from-block = 0", &["shop"]);
+    let mut relay = world.run("relay");
+    world.until_status("relay", "relay-no-question").await;
+    world.finish("relay", "skip shop").success();
+    world.until_status("relay", "1 delivered, 1 given up").await;
+    world.until_status("relay", "waiting   answer 99").await;
+    assert_eq!(relay.stop(), Some(0));
+    let frozen = Release::selected().frozen().join("relay");
+    std::fs::create_dir_all(&frozen).unwrap();
+    std::fs::copy(world.path("relay/shop.cursor"), frozen.join("shop.cursor")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -362,3 +362,33 @@ impl Pins {
         terms::raised(task, |_| threshold.unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use eigenshift_testing::releases::Release;
+    use eigenshift_types::{NodeId, NodeKey, Service};
+
+    use super::*;
+    use crate::signing::guard::Owner;
+
+    eigenshift_testing::test_each_release!(V0_6.., the_terms_of_a_killed_node_are_read);
+
+    /// A node that did not find them would pin the ledger's terms without a word.
+    fn the_terms_of_a_killed_node_are_read(release: Release) {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = release.frozen().join("killed.tar.gz");
+        assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(folder.path()).status().unwrap().success());
+        let data = folder.path().join("data");
+        let key = NodeKey::from_seed(&std::fs::read(data.join("node.key")).unwrap().try_into().unwrap());
+        let owner = Owner { node: NodeId(1), key: key.public() };
+        let service_manager = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512".parse().unwrap();
+        let service = Service { avs: "price-oracle".parse().unwrap(), chain_id: 31337, service_manager };
+        let guard =
+            Guard::open(&Env::real(), &data.join("avs/price-oracle/guard.redb"), owner, service, false).unwrap();
+        let record: Record = guard.terms().unwrap().unwrap();
+        assert_eq!(record.terms.unwrap().ledger_version, release.ledger_version);
+        assert!(record.cluster.is_some());
+    }
+}

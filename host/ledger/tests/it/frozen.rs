@@ -1,4 +1,4 @@
-//! Ledger versions 4 to 6 are closed: their frozen logs give the same replies and states for ever.
+//! Ledger versions 4 to 7 are closed: their frozen logs give the same replies and states for ever.
 //!
 //! Each line of a log is an entry as in `testing/replay`, followed by the reply and by the digest of the snapshot after the entry.
 
@@ -11,7 +11,7 @@ use eigenshift_types::NodeId;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
-use crate::frozen_scenarios::{SCENARIOS_OF_5, SCENARIOS_OF_6};
+use crate::frozen_scenarios::{SCENARIOS_OF_5, SCENARIOS_OF_6, SCENARIOS_OF_7};
 use crate::groups::items;
 
 /// A ledger version, and the release that closed it.
@@ -23,6 +23,7 @@ struct Frozen {
 const VERSION_4: Frozen = Frozen { version: 4, release: "0.3" };
 const VERSION_5: Frozen = Frozen { version: 5, release: "0.4" };
 const VERSION_6: Frozen = Frozen { version: 6, release: "0.5" };
+const VERSION_7: Frozen = Frozen { version: 7, release: "0.6" };
 
 impl Frozen {
     fn path(&self, name: &str, extension: &str) -> PathBuf {
@@ -93,6 +94,13 @@ fn the_logs_of_version_6_give_the_frozen_replies_and_states() {
     }
 }
 
+#[test]
+fn the_logs_of_version_7_give_the_frozen_replies_and_states() {
+    for (name, _) in SCENARIOS_OF_7 {
+        VERSION_7.replay(name);
+    }
+}
+
 /// The names of all variants of [`Command`]. Serde lists them in its error about an unknown one.
 fn all_commands() -> BTreeSet<String> {
     let error = Command::deserialize(StrDeserializer::<value::Error>::new("?")).unwrap_err().to_string();
@@ -116,7 +124,7 @@ fn counts_as_accepted(reply: &Reply) -> bool {
 fn the_frozen_log_has_each_command_accepted() {
     let mut machine = Machine::default();
     let mut accepted = BTreeSet::new();
-    for entry in VERSION_6.read_log("bls").lines().map(parse) {
+    for entry in VERSION_7.read_log("bls").lines().map(parse) {
         let reply = machine.apply(std::slice::from_ref(&entry)).remove(0);
         if let Payload::Command(bytes) = &entry.payload
             && counts_as_accepted(&reply)
@@ -130,16 +138,16 @@ fn the_frozen_log_has_each_command_accepted() {
 
 #[test]
 #[ignore = "writes the frozen files, which happens once"]
-fn leaves_the_logs_of_version_6() {
+fn leaves_the_logs_of_version_7() {
     // All scenarios run first, so that a failing one leaves no files behind.
-    let logs = SCENARIOS_OF_6.map(|(name, run)| (name, run().log));
+    let logs = SCENARIOS_OF_7.map(|(name, run)| (name, run().log));
     for (name, entries) in logs {
-        let file = VERSION_6.path(name, "log");
+        let file = VERSION_7.path(name, "log");
         assert!(!file.exists(), "{file:?} exists: frozen files never change");
         let mut machine = Machine::default();
         let lines: String = entries.iter().map(|entry| apply(&mut machine, entry) + "\n").collect();
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, lines).unwrap();
-        std::fs::write(VERSION_6.path(name, "snapshot"), machine.snapshot()).unwrap();
+        std::fs::write(VERSION_7.path(name, "snapshot"), machine.snapshot()).unwrap();
     }
 }

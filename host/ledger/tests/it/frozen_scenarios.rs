@@ -1,4 +1,4 @@
-//! What wrote the frozen logs of ledger versions 5 and 6.
+//! What wrote the frozen logs of ledger versions 5 to 7.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,15 @@ pub const SCENARIOS_OF_6: [Scenario; 6] = [
     ("durable", || durable_questions(6)),
     ("upgrade", parking_after_an_upgrade),
     ("accounts", || publishers_and_delegates(6)),
-    ("groups", turns_of_groups),
+    ("groups", || turns_of_groups(6)),
+];
+
+pub const SCENARIOS_OF_7: [Scenario; 5] = [
+    ("bls", || every_command(7)),
+    ("ecdsa", || ecdsa_tasks(7)),
+    ("durable", || durable_questions(7)),
+    ("accounts", || publishers_and_delegates(7)),
+    ("groups", || turns_of_groups(7)),
 ];
 
 /// Operator 0 leads and aggregates, until the last part.
@@ -386,9 +394,9 @@ fn parking_after_an_upgrade() -> Sim {
     sim
 }
 
-fn turns_of_groups() -> Sim {
+fn turns_of_groups(version: u32) -> Sim {
     let mut sim = Sim::with(|settings| {
-        settings.ledger_version = 6;
+        settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 4;
     });

@@ -254,4 +254,13 @@ mod tests {
         std::fs::write(&path, "{\"crypto\": {}}").unwrap();
         assert!(example().offer(&path).unwrap_err().to_string().starts_with("wallet-file: "));
     }
+
+    eigenshift_testing::test_each_release!(V0_6.., a_signed_file_of_a_release_is_read_whole);
+
+    fn a_signed_file_of_a_release_is_read_whole(release: eigenshift_testing::releases::Release) {
+        let frozen = release.frozen().join("team/wallet.json");
+        let file = WalletFile::read(&frozen).unwrap();
+        assert!(file.signature.is_some() && file.section().is_some(), "{file:?}");
+        assert_eq!(format!("{:#}\n", json!(file)), std::fs::read_to_string(frozen).unwrap());
+    }
 }

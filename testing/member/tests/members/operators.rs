@@ -36,6 +36,10 @@ impl Operators {
         // The owner of the contract may send its transactions without being named by an operator.
         let sender = hex::encode(development_wallet().unwrap().to_bytes().as_slice());
         std::fs::write(operators.testbed.folder.path().join("sender.key"), sender).unwrap();
+        // Releases before 0.6 refuse `call-gas`.
+        let manifest = std::fs::read_to_string(components().join("price-oracle-live.avs.toml")).unwrap();
+        std::fs::write(operators.testbed.folder.path().join("avs.toml"), manifest.replace("call-gas", "# call-gas"))
+            .unwrap();
         for operator in 1..=3 {
             operators.configure(operator, &raft_url(operators.node(operator).ports.raft));
         }
@@ -66,7 +70,7 @@ impl Operators {
             service-manager = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"
             registry = "{REGISTRY}"
             component = "{plugins}/price-oracle-live.wasm"
-            manifest = "{plugins}/price-oracle-live.avs.toml"
+            manifest = "avs.toml"
             grants = ["chain", "config", "http", "log"]
             http-allow = ["https://api.example.org"]
             bls-key = "{keys}/operator-{operator}.bls"

@@ -11,7 +11,7 @@ use eigenshift_engine::status::AvsStatus;
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::safe::Safe;
 use eigenshift_testing::docs::output::assert_shown;
-use eigenshift_testing::process::{Running, finish, free_port, private_folder, share_compiled};
+use eigenshift_testing::process::{Running, finish, free_port, of_release, private_folder, share_compiled};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use serde_json::Value;
 
@@ -19,7 +19,6 @@ use super::rehearsal::{REWARDS_PAGE, Rehearsal};
 use crate::joining::shown;
 use crate::machines::wallet;
 use crate::operators::write;
-use crate::program::eigenshift;
 
 const JOIN_PAGE: &str = include_str!("../../../../../docs/operators/join.md");
 
@@ -31,7 +30,8 @@ pub struct Operator {
     /// The account's key, or the join signer of a Safe.
     wallet: Wallet,
     safe: Option<Safe>,
-    folder: PathBuf,
+    program: PathBuf,
+    pub folder: PathBuf,
     http_port: u16,
     /// `avs join`, which becomes the node.
     process: Option<Running>,
@@ -62,6 +62,7 @@ impl Operator {
                 signing_key: SecretKey::from_bytes(scheme, &secret).unwrap(),
                 wallet,
                 safe,
+                program: rehearsal.program.clone(),
                 folder,
                 http_port: free_port(),
                 process: None,
@@ -75,7 +76,7 @@ impl Operator {
     }
 
     fn run(&self, line: &str) -> String {
-        finish(&mut eigenshift(&self.folder, line.split_whitespace()), STEP_TIMEOUT).success()
+        finish(&mut of_release(&self.program, &self.folder, line.split_whitespace()), STEP_TIMEOUT).success()
     }
 
     /// Sends a transaction from the operator's account.
@@ -113,7 +114,7 @@ impl Operator {
         assert!(terms.contains("global table root: operator set") && terms.contains("comes back"), "{terms}");
         join += &format!(" --accept {}", shown(&terms, "digest").unwrap());
         let log = self.folder.join("log");
-        let mut process = Running::start(&mut eigenshift(&self.folder, join.split_whitespace()), &log);
+        let mut process = Running::start(&mut of_release(&self.program, &self.folder, join.split_whitespace()), &log);
 
         let mut handled = 0;
         let play_wallet = async || {

@@ -33,6 +33,7 @@ async fn leaves_the_files_of_a_team() {
 
     let frozen = Release::selected().frozen().join("team");
     std::fs::create_dir_all(&frozen).unwrap();
+    std::fs::copy(operators[0].folder.join("my-avs.avs/wallet.json"), frozen.join("wallet.json")).unwrap();
     for file in ["launch.toml", "launch.lock", "my-avs.toml", "plan.json"] {
         std::fs::copy(rehearsal.team.join(file), frozen.join(file)).unwrap();
     }

@@ -159,7 +159,7 @@ impl Avs {
         if self.plugin == Plugin::SlowSquares {
             manifest["limits"].as_table_mut().unwrap().insert("time".to_owned(), "20s".into());
         }
-        let batch = if self.plugin == Plugin::BatchedSquares { "\n[batch]\nsize = 2\n" } else { "" };
+        let batch = if self.plugin == Plugin::BatchedSquares { "\n[batch]\nsize = 2\nwait = \"10s\"\n" } else { "" };
         let folder = &self.member.node.folder;
         std::fs::write(folder.join("avs.toml"), format!("{manifest}{batch}")).unwrap();
         std::fs::copy(frozen.join("plugin.wasm"), folder.join("plugin.wasm")).unwrap();
