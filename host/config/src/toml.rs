@@ -9,8 +9,13 @@ use serde::de::{
 };
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
 
 use crate::lookalikes::{Lookalike, replace_with_ascii};
+
+/// Far more than any of the project's files needs.
+const MAX_DEPTH: usize = 128;
 
 /// An error in a TOML file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,9 +126,32 @@ pub fn from_str_strict<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> 
 }
 
 fn parse<T: DeserializeOwned>(text: &str, is_lenient: bool) -> Result<T, TomlError> {
+    check_depth(text)?;
     let document = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
     let root = Spanned::new(0..0, DeValue::Table(document.into_inner()));
     T::deserialize(Node { file: File { text, is_lenient }, value: &root })
+}
+
+/// Refuses a text whose tables could overflow the stack of whatever walks or drops them. The parser limits brackets and dotted keys, but
+/// not their product.
+fn check_depth(text: &str) -> Result<(), TomlError> {
+    // For the top level and each open bracket: the token that ends it, and the depth of its current entry.
+    let mut levels = vec![(TokenKind::Eof, 1)];
+    for token in Source::new(text).lex() {
+        match (token.kind(), levels.as_mut_slice()) {
+            (TokenKind::LeftCurlyBracket, _) => levels.push((TokenKind::RightCurlyBracket, 1)),
+            (TokenKind::LeftSquareBracket, _) => levels.push((TokenKind::RightSquareBracket, 1)),
+            (TokenKind::Dot, [.., (_, depth)]) => *depth += 1,
+            (TokenKind::Comma, [.., (_, depth)]) | (TokenKind::Newline, [(_, depth)]) => *depth = 1,
+            (kind, [.., (end, _)]) if kind == *end => drop(levels.pop()),
+            _ => continue,
+        }
+        if levels.iter().map(|(_, depth)| depth).sum::<usize>() > MAX_DEPTH {
+            let why = format!("keys and brackets are nested more than {MAX_DEPTH} levels deep: remove some");
+            return Err(TomlError::new(TomlErrorKind::Syntax(why)).at(text, &(token.span().start()..text.len())));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the line of a key, if the file has it.

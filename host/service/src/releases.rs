@@ -5,7 +5,8 @@ use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_ledger::Rules;
 
 /// The prefix of each earlier release's version, and the newest ledger version that it supports.
-const EARLIER_RELEASES: [(&str, u32); 5] = [("0.1.", 2), ("0.2.", 3), ("0.3.", 4), ("0.4.", 5), ("0.5.", 6)];
+const EARLIER_RELEASES: [(&str, u32); 6] =
+    [("0.1.", 2), ("0.2.", 3), ("0.3.", 4), ("0.4.", 5), ("0.5.", 6), ("0.6.", 7)];
 
 /// Lists the members whose release does not support a ledger version, if there are any.
 pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {

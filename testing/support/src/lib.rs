@@ -4,6 +4,7 @@
 //! | Module | Feature | Content |
 //! |---|---|---|
 //! | [`docs`] | | Markdown parsing, and the output that pages show |
+//! | [`nested`] | | deeply nested JSON and TOML |
 //! | [`registry`] | | an in-memory OCI registry and web server |
 //! | [`releases`] | | the releases, and their frozen files |
 //! | [`targets`] | | prints a benchmark's figure beside its target |
@@ -39,6 +40,7 @@ pub mod cluster;
 pub mod docs;
 #[cfg(feature = "ledger")]
 pub mod ledger;
+pub mod nested;
 #[cfg(feature = "nodes")]
 pub mod nodes;
 #[cfg(feature = "setup")]

@@ -154,6 +154,30 @@ async fn a_reply_above_the_size_limit_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deeply_nested_result_or_error_is_an_error_of_its_request() {
+    for json in eigenshift_testing::nested::json() {
+        for member in [format!(r#""result":{json}"#), format!(r#""error":{{"code":3,"message":"","data":{json}}}"#)] {
+            let is_connected = Arc::new(AtomicBool::new(false));
+            let is_nested = Arc::clone(&is_connected);
+            let reply = move || Reply::Status(200, format!(r#"{{"jsonrpc":"2.0","id":0,{member}}}"#));
+            let chain = chain(idle(), move |_, _| is_nested.load(Ordering::SeqCst).then(&reply)).await;
+            is_connected.store(true, Ordering::SeqCst);
+            let errors = [
+                chain.raw_request("eth_getBlockByNumber", json!(["latest", false])).await.unwrap_err(),
+                chain.call(Address::ZERO, Bytes::new(), B256::repeat_byte(1)).await.unwrap_err(),
+                chain.receipt(B256::ZERO).await.unwrap_err(),
+                chain.granted_gas(1_000_000).await.remove(0).1.unwrap_err(),
+            ];
+            for error in errors {
+                let is_typed = matches!(error, Error::Malformed(_) | Error::Unavailable(_) | Error::Unusable(_))
+                    || matches!(error, Error::Refused { code: 3, .. } | Error::Reverted(_));
+                assert!(is_typed && error.to_string().len() < 1_000, "{error:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_status_of_an_endpoint_that_serves_a_web_page_names_the_remedy() {
     let page = || Reply::Status(200, "<html>".into());
     let chain = chain(idle(), move |method, _| (method == "eth_getTransactionCount").then(page)).await;

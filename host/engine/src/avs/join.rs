@@ -16,6 +16,7 @@ use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::schemas;
 use eigenshift_types::{Address, B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin};
 use http::Uri;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::join_limits::{Challenges, Lookups};
@@ -472,7 +473,7 @@ pub(super) async fn probe(env: &Env, http: &HttpClient, raft_url: &str, http_url
         None => return Err(unreachable(raft_url, &"timed out")),
     }
     // Not `/readyz`, which makes the node poll the members of all its AVSs.
-    match http.get::<serde_json::Value>(http_url, "/eigen/node", PROBE_TIMEOUT).await {
+    match http.get::<IgnoredAny>(http_url, "/eigen/node", PROBE_TIMEOUT).await {
         Ok(_) | Err(PostError::Refused { .. }) => Ok(()),
         Err(error) => Err(unreachable(http_url, &error)),
     }

@@ -6,6 +6,7 @@ use eigenshift_engine::avs::join::Challenge;
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_node::{Node, NodeOptions};
 use eigenshift_testing::cluster::{Cluster, Plan, within};
+use eigenshift_testing::registry::Server;
 use eigenshift_types::{Address, B256, BlockRef, ClusterId, Join, NodeId, NodeKey, Outcome, SignedJoin};
 use serde_json::Value;
 
@@ -167,6 +168,17 @@ async fn every_bad_join_has_its_code_and_lets_nobody_in() {
     door.refused("responses over TLS, which nobody could post", &own, tls, (422, "bad-url")).await;
     let long = format!("http://{}.example:80", "a".repeat(300));
     door.refused("long URL", &own, |join| join.http_url.clone_from(&long), (422, "bad-url")).await;
+    door.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deeply_nested_reply_of_the_joining_node_only_refuses_its_join() {
+    let door = Door::open().await;
+    let server = Server::registry();
+    let [_, through_strings] = eigenshift_testing::nested::json();
+    server.put("/eigen/node", through_strings);
+    door.refused("nested", door.wallet(), |join| join.http_url = server.url(""), (422, "unreachable-url")).await;
+    door.joins().await;
     door.cluster.end().await;
 }
 

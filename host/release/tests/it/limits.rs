@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use eigenshift_env::real::Tcp;
 use eigenshift_env::{Env, Listener, Net, Stream};
-use eigenshift_release::{Client, ClientOptions, Source};
+use eigenshift_plugin::Manifest;
+use eigenshift_release::{Client, ClientOptions, Descriptor, Source};
+use eigenshift_testing::nested;
 use eigenshift_testing::registry::{Reply, Server};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
-use crate::{assert_fails, client, options, registry, release, tag, web};
+use crate::{COMPONENT, MANIFEST_PATH, assert_fails, client, options, registry, release, tag, web};
 
 /// A network in which only the test's server exists. It records every attempt to connect elsewhere, and refuses it.
 struct FakeNet {
@@ -71,6 +73,35 @@ async fn a_reply_without_end_is_aborted() {
         false => Some(Reply::status(401).header("www-authenticate", "Bearer realm=\"/token\"")),
     });
     assert_fails(client.pull(&tag(&server)).await, "source-invalid", "more than");
+}
+
+#[tokio::test]
+async fn a_deeply_nested_reply_of_a_registry_is_refused() {
+    let server = registry().await;
+    for json in nested::json() {
+        server.put(MANIFEST_PATH, format!(r#"{{"layers":[{{"annotations":{json}}}]}}"#));
+        assert_fails(client(options()).pull(&tag(&server)).await, "source-invalid", "invalid manifest");
+    }
+}
+
+#[tokio::test]
+async fn a_deeply_nested_reply_of_a_web_server_is_refused() {
+    let server = Server::registry();
+    let client = client(options());
+    let file = web(&server, "/file");
+    server.put("/file", format!("format = 1\ncluster = {}\n", nested::toml()));
+    let error = Descriptor::parse(&client.download(&file, 64 * 1024).await.unwrap().bytes).unwrap_err();
+    assert!(error.code() == "descriptor-invalid" && error.to_string().contains("nested"), "{error}");
+
+    let manifest = format!("name = {}\n", nested::toml());
+    assert_eq!(Manifest::parse(&manifest).unwrap_err().code(), "manifest-syntax");
+    for json in nested::json() {
+        let content = format!("\x12eigenshift-release{{\"format\":1,\"manifest\":\"\",\"service\":{json}}}");
+        // A custom section, whose length has three bytes in LEB128.
+        let [low, middle, high] = [0, 7, 14].map(|shift| u8::try_from(content.len() >> shift & 0x7f).unwrap());
+        server.put("/file", [COMPONENT, &[0, low | 0x80, middle | 0x80, high], content.as_bytes()].concat());
+        assert_fails(client.pull(&file).await, "release-invalid", "corrupt");
+    }
 }
 
 #[tokio::test]

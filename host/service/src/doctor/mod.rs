@@ -31,6 +31,7 @@ use eigenshift_env::{Env, proxy};
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_types::Address;
 use futures::future::join_all;
+use serde::de::IgnoredAny;
 
 use self::finding::Finding::{self, Failed, Note, Passed, Warning};
 pub use self::finding::Report;
@@ -256,8 +257,7 @@ pub async fn examine(path: &Path, config: &Config, new_host: NewHost, progress: 
     }
     report.add("disk", tokio::task::block_in_place(|| machine::check_disk(&env, &node.data_dir)).into());
     let local_url = format!("http://{}", node.http);
-    let is_running =
-        HttpClient::new(&env).get::<serde_json::Value>(&local_url, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
+    let is_running = HttpClient::new(&env).get::<IgnoredAny>(&local_url, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
     let mut node_warnings = BTreeMap::new();
     if is_running {
         report.add("ports", Passed(format!("the node is running at {}", node.http)));

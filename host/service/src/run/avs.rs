@@ -219,7 +219,7 @@ async fn check_no_cluster(avs: &AvsConfig, env: &Env) -> Result<(), NodeError> {
     let http = HttpClient::new(env);
     for url in &avs.join {
         let path = format!("/v1/avs/{}/status", avs.id);
-        if http.get::<serde_json::Value>(url, &path, CLUSTER_PROBE_TIMEOUT).await.is_ok() {
+        if http.get::<serde::de::IgnoredAny>(url, &path, CLUSTER_PROBE_TIMEOUT).await.is_ok() {
             return Err(NodeError::ClusterExists(avs.id.clone(), url.clone()));
         }
     }

@@ -275,3 +275,12 @@ proptest! {
         let _ = frame::from_canonical::<SignedJoin>(&bytes);
     }
 }
+
+/// Members exchange MessagePack, and a reader skips the fields that it does not know.
+#[test]
+fn a_deeply_nested_unknown_field_is_refused() {
+    // A map with the key "x", whose value is an array in an array, and so on.
+    let bytes = [&b"\x81\xa1x"[..], &vec![0x91; 500_000], &[0]].concat();
+    let error = frame::from_canonical::<BlockRef>(&bytes).unwrap_err();
+    assert!(error.to_string().contains("depth limit"), "{error}");
+}
