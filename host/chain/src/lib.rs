@@ -71,7 +71,7 @@ pub use chain::{
 #[cfg(feature = "embedded")]
 pub use embedded::{EmbeddedChain, EmbeddedOptions, Fork, GasProfile, Landmarks};
 pub use error::Error;
-pub use ethereum::{Endpoints, EthereumChain, EthereumOptions, RpcUrl};
+pub use ethereum::{Endpoints, EthereumChain, EthereumOptions, RpcUrl, Shortfall};
 pub use fees::{Bid, Fees, GasPrice};
 pub use logs::LogQuery;
 pub use signer::{Elsewhere, Signer};

@@ -25,6 +25,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::convert::{not_json_rpc, request_error};
+use super::gas::Shortfall;
 use super::replies::{
     AMBIGUOUS, BLOCK_RECEIPTS, GET_LOGS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of,
     is_pruned, quality, refusal, result_of,
@@ -193,6 +194,16 @@ impl Failover {
             let probe = Direct { failover: self, target, caller: Caller::default() };
             let granted = self.with_timeout(self.timeout, target.grants.granted(&probe, wanted, self.now())).await;
             (target.url.to_string(), granted.map_err(request_error))
+        }))
+        .await
+    }
+
+    /// Returns each endpoint's `web3_clientVersion`, if it serves that.
+    pub async fn client_versions(&self) -> Vec<(String, Option<String>)> {
+        join_all(self.targets.iter().map(async |target| {
+            let direct = Direct { failover: self, target, caller: Caller::default() };
+            let reply = self.with_timeout(self.timeout, direct.request("web3_clientVersion", json!([]))).await;
+            (target.url.to_string(), reply.ok().and_then(|version| version.as_str().map(sanitize_message)))
         }))
         .await
     }
@@ -403,7 +414,7 @@ impl Direct<'_> {
         if granted >= wanted {
             return Ok(());
         }
-        let why = format!("it grants {granted} gas; raise its gas cap, or add another endpoint to `rpc`");
+        let why = format!("it grants {granted} gas; {}", Shortfall { granted });
         self.target.record_rejection(&format!("calls with {wanted} gas"), now, &why);
         Err(custom(Error::Unavailable(format!("{} cannot run a call with {wanted} gas: {why}", self.target.url))))
     }

@@ -2,6 +2,7 @@
 //! catches a failure then returns another result.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use alloy::rpc::json_rpc::RpcError;
@@ -26,6 +27,33 @@ pub(super) const PROBES: u8 = 8;
 const VERDICT_TTL: Duration = Duration::from_secs(60);
 /// Each plugin version has one limit.
 const MAX_LIMITS: usize = 64;
+
+/// Why an endpoint grants a call too little gas, and what to do about it.
+#[derive(Clone, Copy, Debug)]
+pub struct Shortfall {
+    pub granted: u64,
+}
+
+impl Shortfall {
+    /// The gas cap of a transaction (EIP-7825). Under Amsterdam, some clients apply it to calls too.
+    pub const TRANSACTION_CAP: u64 = 1 << 24;
+    pub const TRANSACTION_CAP_REMEDY: &str = "add an endpoint of geth or Erigon to `rpc`, or ask the team for a release with `call-gas = 16000000` in avs.toml";
+}
+
+impl fmt::Display for Shortfall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The measurement includes the probe's state gas, which the cap does not cover.
+        if self.granted.abs_diff(Self::TRANSACTION_CAP) < CALIBRATION_GAS {
+            let cause = "under Amsterdam, Besu and some releases of reth and Nethermind grant 2^24 gas, whatever their configured cap";
+            write!(f, "{cause}; {}", Self::TRANSACTION_CAP_REMEDY)
+        } else {
+            f.write_str(
+                "raise the client's cap (`--rpc.gascap` in geth, Erigon and reth, `--rpc-gas-cap` in Besu, `--JsonRpc.GasCap` in \
+                 Nethermind), add another endpoint to `rpc`, or ask the team for a lower `call-gas`",
+            )
+        }
+    }
+}
 
 /// What the probes of one endpoint have shown, for each limit. Concurrent calls wait for one probe.
 #[derive(Default)]

@@ -67,3 +67,15 @@ async fn the_probe_works_where_deployments_cost_more_or_are_refused() {
         assert_eq!(gas_of_call(&chain, MAX_CALL_GAS).await, Ok(MAX_CALL_GAS), "{overhead}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_endpoint_that_grants_exactly_the_cap_of_a_transaction_runs_new_plugins_and_names_its_limit_to_older_ones() {
+    for overhead in [53_200, 240_000] {
+        let chain = connect(&capped(&[1 << 24], overhead, true).await, Vec::new()).await;
+        for gas in [16_000_000, 1 << 24] {
+            assert_eq!(gas_of_call(&chain, gas).await, Ok(gas));
+        }
+        let text = gas_of_call(&chain, MAX_CALL_GAS).await.unwrap_err().to_string();
+        assert!(text.contains("grants 16777216 gas") && text.contains("call-gas = 16000000"), "{text}");
+    }
+}

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use eigenshift_devkit::author::call_gas;
 use eigenshift_devkit::author::project::Project;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error};
@@ -15,7 +16,7 @@ use eigenshift_types::{Bundle, Service};
 use tokio::task::block_in_place;
 
 use super::text::show;
-use crate::CliError;
+use crate::{CliError, logs};
 
 /// Where `release` and `pull` write, unless told otherwise.
 pub(super) const RELEASE_FILE: &str = "release.wasm";
@@ -70,6 +71,9 @@ pub(super) async fn read_bundle(
     let manifest_path = project.as_ref().map_or(&origin, |project| &project.manifest);
     let manifest =
         Manifest::parse_new(bundle.manifest()).map_err(|error| file_error(manifest_path, error.without_file()))?;
+    if let Some(warning) = call_gas::warning(&manifest) {
+        logs::warn(&warning);
+    }
     Ok((bundle, manifest))
 }
 

@@ -16,6 +16,7 @@ use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
 
 use super::bindings::{self, Artifact};
+use super::call_gas;
 use super::error::AuthorError;
 use super::inspect::print_effects;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
@@ -61,6 +62,7 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
             eprintln!("warning: {warning}");
         }
     }
+    call_gas::pin(&Project::at(&folder))?;
     show(&folder, language)
 }
 
@@ -207,6 +209,9 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     check(&report, &manifest).map_err(refused)?;
     if let Some(message) = unlisted_message(&unlisted_imports(&report, &manifest), language) {
         eprintln!("{message}");
+    }
+    if let Some(warning) = call_gas::warning(&manifest) {
+        eprintln!("warning: {warning}");
     }
     Ok(())
 }

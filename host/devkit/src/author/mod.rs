@@ -17,6 +17,7 @@ mod anchor;
 pub mod bindings;
 mod build;
 mod bytes;
+pub mod call_gas;
 mod capture;
 mod chain;
 pub(crate) mod contract;

@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args};
 use eigenshift_chain::RpcUrl;
 use eigenshift_config::{FromText, parse_address};
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file_error, read_bounded};
+use eigenshift_env::files::{file_error, read_bounded};
 use eigenshift_state::Map;
 use eigenshift_types::{Address, B256};
 
@@ -16,7 +16,7 @@ use super::capture::{Live, capture};
 use super::contract::{Contract, replay};
 use super::error::AuthorError;
 use super::lines::log;
-use super::project::{Project, ProjectBundle};
+use super::project::{Project, ProjectBundle, replace};
 use super::record::{TaskUpdate, record_results, record_test_secrets};
 use super::runner::{RunPair, TestedVersion, host, test_version};
 use super::secrets::{SecretArgs, SecretValues};
@@ -260,17 +260,5 @@ fn save(
     replace(path, &new)?;
     let results = if updates.len() == 1 { "result" } else { "results" };
     println!("recorded {} {results} in {}", updates.len(), path.display());
-    Ok(())
-}
-
-/// Writes a new file and renames it to `path`, so that the file is always complete. Keeps the old file's permissions.
-fn replace(path: &Path, text: &str) -> Result<(), FileError> {
-    let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let new = tempfile::NamedTempFile::new_in(folder).map_err(|error| file_error(folder, error))?;
-    std::fs::write(new.path(), text).map_err(|error| file_error(new.path(), error))?;
-    if let Ok(old) = std::fs::metadata(path) {
-        std::fs::set_permissions(new.path(), old.permissions()).map_err(|error| file_error(path, error))?;
-    }
-    new.persist(path).map_err(|error| file_error(path, error.error))?;
     Ok(())
 }

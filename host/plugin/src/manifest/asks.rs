@@ -174,7 +174,7 @@ impl Manifest {
         existing_asks.extend(self.state.iter().flat_map(|state| &state.events).filter(was_folded).map(folded));
         let is_new =
             |ask: &Ask| !existing_asks.iter().any(|existing| existing.what == ask.what && existing.max >= ask.max);
-        // The default of `call-gas` is its maximum, so only a raise asks for more: the operator's endpoints may not grant it.
+        // Only a raise asks for more: the operator's endpoints may not grant it.
         let more_gas = (self.reads_chains() && self.call_gas > before.call_gas)
             .then(|| Ask { what: "call-gas".to_owned(), max: Some(self.call_gas) });
         self.asks().into_iter().filter(is_new).chain(more_gas).collect()

@@ -40,7 +40,9 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 impl Manifest {
-    pub(super) fn reads_chains(&self) -> bool {
+    /// Whether the plugin may read the AVS's chain or a source chain.
+    #[must_use]
+    pub fn reads_chains(&self) -> bool {
         self.imports.contains(&Import::Chain) || self.imports.contains(&Import::Chains)
     }
 

@@ -65,8 +65,11 @@ use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 /// Highest value of `[limits] fuel`. A node accepts less, depending on `time`.
 pub const MAX_FUEL: u64 = 10_000_000_000_000;
-/// Default and highest value of `call-gas`. It is geth's default cap.
+/// Highest value of `call-gas`, and geth's default cap. It also applies to a bundle without the key, whose answers another limit could
+/// change.
 const MAX_CALL_GAS: u64 = 50_000_000;
+/// The `call-gas` of a newly built plugin. Under Amsterdam, some clients give a call at most 2^24 gas.
+pub const PORTABLE_CALL_GAS: u64 = 16_000_000;
 
 const DEFAULT_CALL_MS: u64 = DEFAULT_CALL_TIME.as_secs() * 1000;
 const MAX_CALL_MS: u64 = MAX_CALL_TIME.as_secs() * 1000;
@@ -449,8 +452,9 @@ pub struct Manifest {
     /// By default, the node discards such a call and retries it, except in `observe`. Nodes of release 0.4 refuse this key.
     #[serde(default, rename = "handles-node-errors")]
     pub handles_node_errors: bool,
-    /// The gas limit of each contract call that the plugin makes, on every chain. Operators need an endpoint that grants this much, so
-    /// a lower limit admits more providers. Needs `chain` or `chains` in `imports`. Nodes of release 0.5 refuse this key.
+    /// The gas limit of each contract call that the plugin makes, on every chain. Operators need an endpoint that grants this much, and
+    /// some clients grant no more than 16 million. If the key is missing, `plugin build` adds it with that value. Needs `chain` or `chains`
+    /// in `imports`. Nodes of release 0.5 refuse this key.
     #[serde(default = "default_call_gas", rename = "call-gas", with = "Number::<1_000_000, MAX_CALL_GAS>")]
     pub call_gas: u64,
     #[serde(default)]

@@ -1,10 +1,14 @@
 //! Checks whether the endpoints of a chain grant the gas limit of the plugin's contract calls.
 
-use eigenshift_chain::{Error, EthereumChain, MAX_CALL_GAS};
+use eigenshift_chain::{Chain, Error, EthereumChain, MAX_CALL_GAS, Shortfall};
+use eigenshift_plugin::manifest::PORTABLE_CALL_GAS;
 use eigenshift_plugin::{Import, Manifest};
 
 use super::finding::Finding::{self, Failed, Passed, Warning};
 use crate::run::AvsFiles;
+
+/// The clients that lower a call's gas to the cap of a transaction under Amsterdam, as `web3_clientVersion` names them in lower case.
+const CAPPING_CLIENTS: [&str; 3] = ["besu", "reth", "nethermind"];
 
 /// `source` is the id of a source chain, or `None` for the AVS's chain.
 pub(super) async fn check(chain: &EthereumChain, source: Option<u64>, files: &AvsFiles) -> Vec<Finding> {
@@ -13,18 +17,38 @@ pub(super) async fn check(chain: &EthereumChain, source: Option<u64>, files: &Av
         Some(needed) => judge(needed, chain.granted_gas(needed).await),
         None => Vec::new(),
     };
-    // The cluster may run another version than the configured one.
-    if needed != Some(MAX_CALL_GAS) {
-        let granted = chain.granted_gas(MAX_CALL_GAS).await;
-        if let Some(most) = granted.into_iter().filter_map(|(_, gas)| gas.ok()).max().filter(|gas| *gas < MAX_CALL_GAS)
-        {
+    if let Some(needed) = needed.filter(|needed| *needed > Shortfall::TRANSACTION_CAP) {
+        // After the fork, the probe has the last word.
+        if !chain.block_rules().await.is_ok_and(|rules| rules.is_amsterdam) {
+            let clients = chain.client_versions().await.into_iter();
+            findings.extend(clients.filter_map(|(url, client)| forecast(needed, chain.chain_id(), &url, client)));
+        }
+    } else if needed.is_none_or(|needed| needed < PORTABLE_CALL_GAS) {
+        // The cluster may run another version than the configured one.
+        let granted = chain.granted_gas(PORTABLE_CALL_GAS).await.into_iter().filter_map(|(_, gas)| gas.ok());
+        if let Some(most) = granted.max().filter(|gas| *gas < PORTABLE_CALL_GAS) {
             findings.push(Warning(format!(
-                "the endpoints grant a call at most {most} gas. A plugin version that calls contracts needs {MAX_CALL_GAS}, unless its \
-                 `call-gas` is lower: check the version that the cluster runs"
+                "the endpoints grant a call at most {most} gas. A plugin version that calls contracts needs {PORTABLE_CALL_GAS}, unless \
+                 its `call-gas` differs: check the version that the cluster runs"
             )));
         }
     }
     findings
+}
+
+/// Warns of an endpoint that the fork will cap. Only Ethereum has a date for it, so other chains' endpoints need not name their client.
+fn forecast(needed: u64, chain_id: u64, url: &str, client: Option<String>) -> Option<Finding> {
+    let verdict = match client.map(|client| client.to_lowercase()) {
+        Some(client) => format!("runs {}, and will", CAPPING_CLIENTS.iter().find(|name| client.starts_with(*name))?),
+        None if chain_id == 1 => "does not name its client, and may".to_owned(),
+        None => return None,
+    };
+    Some(Warning(format!(
+        "{url} {verdict} grant at most {} gas from the Amsterdam fork on (26 January 2027 on Ethereum), unless its release has a fix. \
+         The plugin's contract calls have {needed}: {}",
+        Shortfall::TRANSACTION_CAP,
+        Shortfall::TRANSACTION_CAP_REMEDY,
+    )))
 }
 
 fn needed_gas(manifest: &str, source: Option<u64>) -> Option<u64> {
@@ -43,9 +67,8 @@ fn judge(needed: u64, endpoints: Vec<(String, Result<u64, Error>)>) -> Vec<Findi
     let describe = |(url, granted): (String, Result<u64, Error>)| match granted {
         Ok(gas) if gas >= needed => Passed(format!("{url} grants the {needed} gas of the plugin's contract calls")),
         Ok(gas) => problem(format!(
-            "{url} grants {gas} gas, but the plugin's contract calls have {needed}. Only these calls avoid this endpoint. Raise the \
-             client's cap (`--rpc.gascap` in geth, Erigon and reth, `--rpc-gas-cap` in Besu, `--JsonRpc.GasCap` in Nethermind), \
-             use another provider, or ask the team for a lower `call-gas` in avs.toml"
+            "{url} grants {gas} gas, but the plugin's contract calls have {needed}. Only these calls avoid this endpoint: {}",
+            Shortfall { granted: gas }
         )),
         Err(error) => problem(format!(
             "cannot verify that {url} grants {needed} gas, so the plugin's contract calls avoid it. It must run \
@@ -81,5 +104,25 @@ mod tests {
         let findings = judge(9, vec![capped(), silent()]);
         let cause = "https://capped.example grants 5 gas";
         assert!(matches!(findings.as_slice(), [Failed(text), Failed(_)] if text.starts_with(cause)), "{findings:?}");
+    }
+
+    #[test]
+    fn the_cap_of_a_transaction_gets_another_remedy_than_a_configured_cap() {
+        let text = |gas| format!("{:?}", judge(MAX_CALL_GAS, vec![("https://a.example".to_owned(), Ok(gas))]));
+        let capped = text(1 << 24);
+        assert!(capped.contains("Amsterdam") && capped.contains("call-gas = 16000000"), "{capped}");
+        assert!(!capped.contains("--rpc-gas-cap") && text(25_000_000).contains("--rpc-gas-cap"), "{capped}");
+    }
+
+    #[test]
+    fn only_a_client_that_the_fork_may_cap_is_announced() {
+        let warns = |chain_id, client: Option<&str>| {
+            forecast(MAX_CALL_GAS, chain_id, "https://a.example", client.map(str::to_owned)).is_some()
+        };
+        for client in ["besu/v26.12.1/linux-x86_64/openjdk-java-25", "reth/v2.11.0", "Nethermind/v2.3.0"] {
+            assert!(warns(1, Some(client)) && warns(31_337, Some(client)), "{client}");
+        }
+        assert!(!warns(1, Some("Geth/v1.17.8-stable")) && !warns(1, Some("erigon/3.6.0")));
+        assert_eq!([warns(1, None), warns(137, None)], [true, false]);
     }
 }

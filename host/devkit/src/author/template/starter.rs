@@ -61,6 +61,7 @@ impl Starter<'_> {
 version = "0.1.0"
 world = "0.1"
 {numbering}imports = ["chain", "log"]
+call-gas = 16_000_000  # for each contract call; some clients grant no more
 
 # To call a web service with each operator's own key, add "http" and "secrets" to `imports`, and uncomment these lines.
 # secrets = ["api-key"]
