@@ -47,7 +47,11 @@ const NOT_HALTS: [&str; 6] = [
     "ibs fatal error",
 ];
 
+/// Separates an endpoint's text from its URL, which may contain any word.
+const ENDPOINT_MARK: &str = " [endpoint: ";
+
 fn is_halt(message: &str) -> bool {
+    let message = message.rsplit_once(ENDPOINT_MARK).map_or(message, |(text, _)| text);
     let letters: String = message.to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
     HALTS.iter().any(|halt| letters.contains(halt)) && !NOT_HALTS.iter().any(|text| message.contains(text))
 }
@@ -162,6 +166,17 @@ impl Error {
     #[must_use]
     pub const fn is_pruned_logs(&self) -> bool {
         matches!(self, Self::Refused { code: PRUNED_HISTORY, .. })
+    }
+
+    /// Adds the endpoints to an error that names none. A deterministic error stays the same on every node.
+    pub(crate) fn naming(mut self, urls: &[String]) -> Self {
+        if !self.is_deterministic()
+            && let Self::Unavailable(why) | Self::Malformed(why) | Self::Refused { message: why, .. } = &mut self
+            && !urls.iter().any(|url| why.contains(url))
+        {
+            *why = format!("{why}{ENDPOINT_MARK}{}]", urls.join(" or "));
+        }
+        self
     }
 
     pub(crate) fn refused(code: i64, message: &str) -> Self {
@@ -348,5 +363,14 @@ mod tests {
             assert!(!Error::Unavailable(message.to_owned()).is_deterministic(), "{message}");
         }
         assert!(!Error::Malformed("null".to_owned()).is_deterministic());
+    }
+
+    #[test]
+    fn only_an_endpoints_own_failure_gets_its_url_which_never_makes_it_a_halt() {
+        let urls = ["https://no-revert.example".to_owned()];
+        let lagging = Error::refused(-32000, "header not found").naming(&urls);
+        assert!(lagging.to_string().contains(&urls[0]) && !lagging.is_deterministic(), "{lagging}");
+        let halt = Error::refused(-32000, "out of gas");
+        assert_eq!(halt.clone().naming(&urls), halt);
     }
 }

@@ -96,17 +96,6 @@ impl EthereumChain {
         }
     }
 
-    /// Adds the endpoints to an error that names none.
-    fn name_endpoints(&self, mut error: Error) -> Error {
-        let urls: Vec<String> = self.transport.failover().endpoints().into_iter().map(|status| status.url).collect();
-        if let Error::Unavailable(why) | Error::Malformed(why) = &mut error
-            && !urls.iter().any(|url| why.contains(url))
-        {
-            *why = format!("{why} (logs from {})", urls.join(" or "));
-        }
-        error
-    }
-
     async fn clip(&self, to: u64) -> Result<u64, Error> {
         Ok(if to > self.connection.height() { to.min(self.fresh_head().await?.header.block.number) } else { to })
     }

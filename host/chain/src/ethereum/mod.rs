@@ -60,6 +60,7 @@ use self::scans::{Query, Scans};
 use self::spans::Spans;
 use self::view::{Stamp, View};
 
+pub use self::gas::Shortfall;
 pub use self::lazy::LazyChain;
 pub use self::shared::Endpoints;
 use self::transport::BoundedHttp;
@@ -302,6 +303,12 @@ impl EthereumChain {
         self.transport.failover().granted_gas(wanted).await
     }
 
+    /// Returns each endpoint's scheme, host and port, and the name and version of its client, if it tells them.
+    #[eigenshift_env::boxed]
+    pub async fn client_versions(&self) -> Vec<(String, Option<String>)> {
+        self.transport.failover().client_versions().await
+    }
+
     /// Returns the newest block's number, and the `block.number` that contracts see in that block. On Arbitrum, the two differ.
     #[eigenshift_env::boxed]
     pub async fn number_in_contracts(&self) -> Result<(u64, U256), Error> {
@@ -401,6 +408,10 @@ impl EthereumChain {
         }
     }
 
+    fn name_endpoints(&self, error: Error) -> Error {
+        error.naming(&Vec::from_iter(self.transport.failover().endpoints().into_iter().map(|status| status.url)))
+    }
+
     /// Returns [`Error::UnknownBlock`] instead of `error` if the block is not on the canonical chain. Looks the block
     /// up, because endpoints report this case with different codes and texts.
     async fn unknown_block_or(&self, error: Error, block: B256) -> Error {
@@ -451,7 +462,8 @@ impl Chain for EthereumChain {
     }
 
     async fn call_with_gas(&self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
-        self.merged_call(Call { at, to, data, code: None, gas: Some(gas) }).await
+        let result = self.merged_call(Call { at, to, data, code: None, gas: Some(gas) }).await;
+        result.map_err(|error| self.name_endpoints(error))
     }
 
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {

@@ -268,6 +268,14 @@ async fn wrong_logs_come_from_another_endpoint_or_fail_with_the_endpoints_name()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_read_names_its_endpoint() {
+    let server = Server::new(&[(9_990, 1)], |_| Err(json!({ "code": -32602, "message": "no such filter" })));
+    let chain = connect(&[&server]).await;
+    let error = read(&chain, Reader::Step, 9_980, HEAD).await.unwrap_err();
+    assert!(matches!(error, Error::Refused { .. }) && error.to_string().contains(&chain.endpoints()[0].url), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_step_does_not_believe_an_empty_reply_even_after_the_block_has_become_old() {
     let server = Server { is_thorough: true, ..Server::new(&[(9_500, 1)], |_| Ok(Vec::new())) };
     let chain = connect(&[&server]).await;
