@@ -173,6 +173,8 @@ impl RaftStateMachine<Types> for Applier {
         self.machine.restore(body.clone(), meta.last_log_id.map(|id| id.index)).await?;
         let on_disk = self.store.snapshot().await?;
         if on_disk.is_none_or(|file| file.last.map(LogId::from) != meta.last_log_id) {
+            // Raft has truncated any entries that conflict with the snapshot. If a crash kept them beside it, the store would be invalid.
+            self.store.flush().await?;
             // An error here stops only this group. The log is purged only after a successful save, so when the group restarts, the leader
             // sends the snapshot again.
             self.store.save_snapshot(SnapshotFile::new(meta, body)).await?;

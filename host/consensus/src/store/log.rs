@@ -125,7 +125,7 @@ impl Store {
         let is_first_time = self.0.known_groups.lock().insert(group.clone());
         if !is_first_time {
             // The writer may still have changes from the last time the group was open.
-            opened.write(Change::Barrier).await?;
+            opened.flush().await?;
         }
         let db = Arc::clone(&self.0.db);
         let owner = group.clone();

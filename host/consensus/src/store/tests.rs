@@ -14,7 +14,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
-use openraft::{RaftLogReader, StorageError};
+use openraft::{RaftLogReader, StorageError, StorageHelper};
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -109,6 +109,27 @@ async fn acknowledged_entries_and_votes_survive_a_crash() {
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(3, 1)));
     assert_eq!(log.try_get_log_entries(..).await.unwrap(), vec![command(1, 0, b"a"), command(3, 1, b"B")]);
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(3, 1)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crash_just_after_a_snapshot_leaves_no_entries_that_conflict_with_it() {
+    let directory = TempDir::new().unwrap();
+    let (_store, mut log) = open(directory.path()).await;
+    log.save_vote(&Vote::new(2, 1)).await.unwrap();
+    log.blocking_append((0..10).map(|index| command(1, index, b"uncommitted"))).await.unwrap();
+    // What Raft does with a snapshot whose last entry differs from the log's.
+    log.truncate_after(None).await.unwrap();
+    let meta = SnapshotMeta { last_log_id: Some(id(2, 5)), last_membership: StoredMembership::default() };
+    applier(&Env::real(), log.clone()).install_snapshot(&meta, Bytes::from_static(b"body")).await.unwrap();
+
+    let image = crash_image(directory.path());
+    std::fs::create_dir(image.path().join("snapshots")).unwrap();
+    let [from, to] = [&directory, &image].map(|folder| folder.path().join("snapshots/snap-oracle-5"));
+    std::fs::copy(from, to).unwrap();
+    let (_store, mut log) = open(image.path()).await;
+    let mut applier = applier(&Env::real(), log.clone());
+    StorageHelper::new(&mut log, &mut applier).get_initial_state().await.unwrap();
+    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(2, 5)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
