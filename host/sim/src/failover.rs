@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Order, until};
 use crate::endpoint::Health;
-use crate::report::{fail, untested};
-use crate::rounds;
+use crate::fees::set_base_fee;
+use crate::report::{fail, required, untested};
 use crate::scenarios::{elected, until_elected, wait_for};
 use crate::storm::{Acknowledged, isolate, recover, request};
+use crate::{contract, rounds};
 
 pub const OPERATORS: u64 = 4;
 
@@ -123,6 +124,50 @@ pub async fn plan_orphaned(cluster: Arc<Cluster>) {
     cluster.set_endpoints(Health::Healthy);
     lost.iter().for_each(|operator| isolate(&cluster, operator.number, 0, false));
     recover(&cluster).await;
+}
+
+/// Fees rise above the bid of a transaction that creates a task, and its sender loses the leadership. Much later, fees fall.
+pub async fn plan_underpriced(cluster: Arc<Cluster>) {
+    const RULE: &str = "a planned task is created once";
+    if !cluster.submits {
+        untested("requests create tasks on chain");
+    }
+    cluster.calm.store(true, Ordering::Relaxed);
+    let created = async || required(contract::tasks(&cluster.chain, cluster.service.service_manager).await).len();
+    for (round, is_lost) in [false, true].into_iter().enumerate() {
+        wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
+        wait_for("no task is open", || cluster.handles().all(|handle| handle.read(is_idle)).then_some(())).await;
+        let leader = until_elected(&cluster).await;
+        let block = cluster.head().number;
+        wait_for("a block begins", || (cluster.head().number > block).then_some(())).await;
+        request(Arc::clone(&cluster), leader.number, format!("underpriced-{round}"), Acknowledged::default()).await;
+        set_base_fee(&cluster, 5).await;
+        if is_lost {
+            isolate(&cluster, leader.number, 0, true);
+        } else if let Some(next) = leader.avs().read(State::next_voter) {
+            drop(leader.avs().group().transfer_leadership(next).await);
+        }
+        sleep(2 * BLOCK_INTERVAL).await;
+        if created().await > round {
+            untested("the transaction stays in the pool");
+        }
+        sleep(TAKEOVER_TIMEOUT).await;
+        if !is_lost && created().await == round {
+            fail(RULE, format_args!("the successor of a live leader has created no task"));
+        }
+        set_base_fee(&cluster, 1).await;
+        isolate(&cluster, leader.number, 0, false);
+        sleep(TAKEOVER_TIMEOUT).await;
+        let count = created().await;
+        if count != round + 1 {
+            fail(RULE, format_args!("{} requests have created {count} tasks", round + 1));
+        }
+    }
+    recover(&cluster).await;
+}
+
+fn is_idle(state: &State) -> bool {
+    state.plans.is_empty() && state.live_tasks().next().is_none()
 }
 
 async fn keep_requesting(cluster: Arc<Cluster>) {

@@ -93,6 +93,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("failover-of-an-aggregator", |cluster| failover::aggregator_silent(cluster).boxed()),
     ("failover-not-after-resets", |cluster| failover::connections_reset(cluster).boxed()),
     ("plan-orphaned", |cluster| failover::plan_orphaned(cluster).boxed()),
+    ("plan-underpriced", |cluster| failover::plan_underpriced(cluster).boxed()),
     ("halt-after-a-restore", |cluster| halts::restored_disk(cluster).boxed()),
     ("halt-without-commits", |cluster| halts::no_commit(cluster).boxed()),
     ("halt-by-a-voter-set", |cluster| halts::extra_voter_set(cluster).boxed()),

@@ -689,6 +689,11 @@ fn a_lost_leaders_planned_transaction_is_replaced_although_leadership_keeps_movi
 }
 
 #[test]
+fn a_former_leaders_underpriced_transaction_does_not_create_a_task_twice() {
+    passes_with(&["--scenario", "plan-underpriced", "--nodes", "4"]);
+}
+
+#[test]
 fn resets_and_slow_links_cause_no_election() {
     passes("failover-not-after-resets");
 }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::account::{Moment, Slot};
 use super::policy::{Action, Blocked, Decision, Observation, Sender, decide};
-use super::records::{intent_nonces, wanted_transactions};
+use super::records::{intent_nonces, planned_transactions, wanted_transactions};
 use super::{IntentError, Outbox};
 use crate::telemetry::counters::Counter;
 
@@ -111,9 +111,12 @@ impl Outbox {
         let is_blocked =
             previous.as_ref().is_some_and(|previous| matches!(previous.blocked, Some(Blocked::Foreign(_))));
         // Read the ledger first. A task that has ended by now has its transaction in the counts below.
-        let (wanted, recorded) = ctx
+        let (mut wanted, recorded) = ctx
             .ledger
             .read(|state| (wanted_transactions(state, node, is_blocked), intent_nonces(state, node, address)));
+        if ctx.leads() {
+            ctx.ledger.read(|state| wanted.extend(planned_transactions(state)));
+        }
         let (mined, pending, price) = futures::join!(
             ctx.chain.transaction_count(address),
             ctx.chain.pending_count(address),

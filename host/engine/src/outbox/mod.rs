@@ -126,8 +126,10 @@ pub(crate) enum TxStatus {
     Lost,
     /// It belongs to this node, which can rebroadcast or replace it.
     Own,
-    /// It belongs to another operator, and may still be mined.
+    /// It belongs to another operator, and may still be mined, although this node's endpoint does not have it.
     Foreign,
+    /// It belongs to another operator, and waits in the pool of this node's endpoint. It is mined as soon as its fee suffices.
+    Pooled,
 }
 
 pub(crate) struct Outbox {
@@ -411,7 +413,9 @@ impl Outbox {
         let (mined, unmined) = if is_own {
             (self.decision().await?.seen.mined, TxStatus::Own)
         } else {
-            (self.ctx.chain.transaction_count(sender).await?, TxStatus::Foreign)
+            let chain = &self.ctx.chain;
+            let (mined, pending) = futures::try_join!(chain.transaction_count(sender), chain.pending_count(sender))?;
+            (mined, if pending > nonce { TxStatus::Pooled } else { TxStatus::Foreign })
         };
         Ok(if mined > nonce { TxStatus::Lost } else { unmined })
     }

@@ -96,7 +96,13 @@ pub(super) fn wanted_transactions(state: &State, node: NodeId, is_blocked: bool)
     let tasks = state.unsettled_tasks().filter(|task| task.phase != Phase::Open);
     let count = |aggregator: NodeId| if aggregator == node { usize::MAX } else { usize::from(!is_blocked) };
     let intents = tasks.flat_map(|task| followed_intents(task).rev().take(count(task.aggregator)));
-    intents.map(|intent| intent.tx).chain(state.plans.values().map(|plan| plan.latest.tx)).collect_tree()
+    intents.map(|intent| intent.tx).collect_tree()
+}
+
+/// The transactions that create tasks. Only the leader waits for them. A former leader cancels its own, because it can no longer reprice
+/// it, and its successor sends none while that one is in the pool.
+pub(super) fn planned_transactions(state: &State) -> impl Iterator<Item = B256> {
+    state.plans.values().map(|plan| plan.latest.tx)
 }
 
 /// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. That node may have sent these

@@ -30,7 +30,7 @@ use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 
-/// A plan is closed after this long if the plugin still cannot produce its transaction.
+/// A plan is closed after this long if the plugin still cannot produce its transaction, or if another leader's stays in the pool.
 const PLAN_TIMEOUT: Tolerance = Tolerance::new(1000, Duration::from_secs(900));
 
 /// Signs the call that creates a task on chain, records it in the ledger, and sends it.
@@ -126,7 +126,16 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
     let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut plan_state.waiting) {
         Step::RecordIntent(replaced) => replaced,
         Step::KeepPending => return Ok(outbox.ensure_sent(latest.tx).await?),
-        Step::Wait => return Ok(()),
+        Step::Wait if tx_status != TxStatus::Pooled => return Ok(()),
+        Step::Wait => {
+            if head - first_seen(&mut plan_state.pooled, latest.tx, head).min(head)
+                < PLAN_TIMEOUT.blocks(ctx.chain.pace())
+            {
+                return Ok(());
+            }
+            tracing::warn!(?trigger, "no task created: a former leader's transaction stays in the pool");
+            return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
+        }
         Step::Close => {
             tracing::warn!(?trigger, "no task created: none of {MAX_INTENTS} transactions was mined");
             return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
@@ -211,6 +220,8 @@ struct PlanState {
     waiting: Since<(B256, TxStatus)>,
     /// The transaction whose replacement reverts in simulation.
     reverting: Since<B256>,
+    /// Another leader's transaction that was seen in the pool.
+    pooled: Since<B256>,
 }
 
 /// A value, and the block number since which this node has seen no other.
@@ -237,6 +248,8 @@ fn next(
         (TxStatus::Own, Some(sent)) => Some(sent.replaced),
         // This node recorded it before a restart, and may not have sent it.
         (TxStatus::Own, None) => Some(ReplacedTx::unknown(plan.latest.nonce, plan.txs.len())),
+        // It is mined when fees fall, and a second transaction would then create the task twice.
+        (TxStatus::Pooled, _) => return Step::Wait,
         // Another leader's transaction may still be mined. If its nonce is used, it may already be mined without this node seeing the
         // receipt yet.
         (TxStatus::Foreign | TxStatus::Lost, _) if !has_waited => return Step::Wait,
@@ -305,6 +318,13 @@ mod tests {
         }
         plan.txs = vec![plan.latest.tx; MAX_INTENTS];
         assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), Step::Close);
+    }
+
+    #[test]
+    fn no_transaction_is_sent_while_another_leaders_is_in_the_pool() {
+        let mut waiting = None;
+        let steps = [10, 15, 500].map(|head| next(&plan(), TxStatus::Pooled, None, (head, 5), &mut waiting));
+        assert_eq!(steps, [Step::Wait, Step::Wait, Step::Wait]);
     }
 
     /// A transaction whose nonce is used may be mined. A second transaction would create the task twice.

@@ -18,7 +18,7 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::logic::{Blame, SubmissionDecision};
 use eigenshift_types::{B256, BlockRef, Outcome, TaskIndex};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
@@ -26,7 +26,7 @@ use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{self, Fault};
 use crate::logic::catch_panic;
 use crate::outbox::spending::PaymentError;
-use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, Unpaid};
+use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, TxStatus, Unpaid};
 use crate::peers::approvals;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::certificates::proofs::certificates;
@@ -79,12 +79,14 @@ pub(crate) struct Submitter {
     pub batcher: Arc<Batcher>,
     pub new_certificates: Arc<NewCertificates>,
     pub answers: Arc<Answers>,
+    /// Held by the task whose transaction competes with a pooled one of another operator.
+    pub contest: Mutex<()>,
 }
 
 impl Submitter {
     /// Executes the steps from [`next`] until the task is settled or reassigned.
     pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, progress: watch::Receiver<Progress>) {
-        let Self { ctx, outbox, batcher, new_certificates, answers } = &*self;
+        let Self { ctx, outbox, batcher, new_certificates, answers, contest } = &*self;
         let since = progress.borrow().since;
         let state = SubmissionState::default();
         Submission {
@@ -93,6 +95,9 @@ impl Submitter {
             batcher,
             new_certificates,
             answers,
+            contest,
+            turn: None,
+            has_pending: false,
             index,
             since,
             state,
@@ -112,6 +117,10 @@ struct Submission<'a> {
     batcher: &'a Arc<Batcher>,
     new_certificates: &'a NewCertificates,
     answers: &'a Answers,
+    contest: &'a Mutex<()>,
+    turn: Option<MutexGuard<'a, ()>>,
+    /// Whether the last steps left a transaction of this node pending.
+    has_pending: bool,
     index: TaskIndex,
     /// Monotonic time at which this node first saw the task.
     since: Duration,
@@ -135,6 +144,7 @@ impl Submission<'_> {
             let node = self.ctx.identity.node;
             let task = self.ctx.ledger.read(|ledger| ledger.tasks.get(&self.index).cloned());
             let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
+                self.turn = None;
                 // The task may be reassigned away and back before the runner notices. The runner then starts no new worker, so this worker
                 // must keep running.
                 if progress.changed().await.is_err() {
@@ -160,6 +170,9 @@ impl Submission<'_> {
                 task.intents.push(own);
             }
             let next = self.run_steps(&task).await;
+            if !std::mem::take(&mut self.has_pending) {
+                self.turn = None;
+            }
             failures.record(&self.ctx.counters, self.ctx.now(), &next);
             if let Err(SubmitError::Step(StepError::Plugin(error))) = &next {
                 self.note_fault(&task, Cause::of_call(error), error);
@@ -234,9 +247,19 @@ impl Submission<'_> {
                     self.note_fault(task, Cause::Revert, reason);
                     Step::Close(Outcome::Failed { reason: reason.to_owned() })
                 }
-                Step::RecordIntent { replaced, same_call } => self.record_and_send(task, replaced, same_call).await?,
+                Step::RecordIntent { replaced, same_call } => {
+                    let step = self.record_and_send(task, replaced, same_call).await;
+                    // Fees that this node cannot pay also keep the pooled transaction out, so its grace period has not begun.
+                    if results.tx_status == Some(TxStatus::Pooled)
+                        && matches!(&step, Err(SubmitError::Intent(error)) if error.is_unaffordable())
+                    {
+                        self.state.foreign_since = None;
+                    }
+                    step?
+                }
                 Step::Offer => step_after_offer(task, self.batcher.offer(task).await, &mut self.state),
                 Step::KeepPending => {
+                    self.has_pending = true;
                     if let Some(latest) = task.intents.last() {
                         self.outbox.ensure_sent(latest.tx).await?;
                     }
@@ -340,6 +363,10 @@ impl Submission<'_> {
                     BlockStatus::Reorged
                 });
             }
+            Query::Turn => {
+                self.turn = self.turn.take().or_else(|| self.contest.try_lock().ok());
+                results.has_turn = Some(self.turn.is_some());
+            }
             Query::Plugin { is_final } => results.plugin = Some(self.ask_plugin(task, is_final).await?),
         }
         Ok(())
@@ -390,6 +417,7 @@ impl Submission<'_> {
         let tasks = if is_batch { self.tasks_with_same_nonce(task) } else { vec![(index, task.assignment_epoch)] };
         match self.outbox.record_and_send(call, replaced, intent_for(tasks)).await {
             Ok(_) => {
+                self.has_pending = true;
                 self.state.reverted_since = None;
                 self.answers.submitted(index, None);
                 self.ctx.findings.succeeded(&task.trigger, findings::Step::Submission);

@@ -14,6 +14,9 @@ use crate::tasks::submit::batch::Batched;
 
 /// The aggregator fails a task after this many reverted transactions.
 const MAX_REVERTS: usize = 3;
+/// For this many grace periods, a node competes with only one pooled transaction of another operator at a time. When fees fall, all
+/// pooled transactions are mined at once, and each competing one is wasted.
+const CONTESTED_GRACES: u64 = 4;
 
 /// What the aggregator knows without any I/O.
 pub(crate) struct LocalView {
@@ -46,6 +49,8 @@ pub(crate) struct QueryResults {
     /// Whether the contract has the task's result.
     pub is_answered: Option<bool>,
     pub block_status: Option<BlockStatus>,
+    /// Whether this task is the one that may compete with a pooled transaction.
+    pub has_turn: Option<bool>,
     pub plugin: Option<Decision>,
 }
 
@@ -85,6 +90,7 @@ pub(crate) enum Query {
     TxStatus,
     Contract,
     BlockStatus(BlockRef),
+    Turn,
     Plugin { is_final: bool },
 }
 
@@ -131,8 +137,8 @@ struct NotYetInputs {
 #[derive(Default)]
 pub(crate) struct SubmissionState {
     not_yet_inputs: Option<NotYetInputs>,
-    /// When this node first saw another aggregator's transaction.
-    foreign_since: Option<u64>,
+    /// When this node first saw another aggregator's transaction, or last could not afford to compete with it.
+    pub foreign_since: Option<u64>,
     /// When this node first saw a result in the contract that did not come from a recorded transaction.
     result_seen_since: Option<BlockRef>,
     /// When this node first saw that a reorg had replaced the block of the task's event.
@@ -324,16 +330,18 @@ fn track_transactions(
     {
         return step;
     }
+    let mut needs_turn = false;
     if let Some(latest) = task.intents.last() {
         match results.tx_status {
             None => return Step::Read(Query::TxStatus),
             Some(TxStatus::Own) if local.shares_nonce_with_lower_task => return Step::Wait(WakeUp::Block),
             Some(TxStatus::Own) => return keep_or_replace(task, latest.nonce, local, results),
-            Some(TxStatus::Foreign) => {
-                let since = *state.foreign_since.get_or_insert(local.head.number);
-                if local.head.number < since.saturating_add(local.grace) {
+            Some(status @ (TxStatus::Foreign | TxStatus::Pooled)) => {
+                let waited = local.head.number.saturating_sub(*state.foreign_since.get_or_insert(local.head.number));
+                if waited < local.grace {
                     return Step::Wait(WakeUp::Block);
                 }
+                needs_turn = status == TxStatus::Pooled && waited < local.grace.saturating_mul(CONTESTED_GRACES);
             }
             Some(TxStatus::Lost) => {}
         }
@@ -344,6 +352,11 @@ fn track_transactions(
     }
     if reverted >= MAX_REVERTS {
         return fail_task(format!("{reverted} transactions were mined and failed"));
+    }
+    match results.has_turn {
+        None if needs_turn => return Step::Read(Query::Turn),
+        Some(false) => return Step::Wait(WakeUp::Block),
+        None | Some(true) => {}
     }
     match &results.plugin {
         None => Step::Read(Query::Plugin { is_final: true }),

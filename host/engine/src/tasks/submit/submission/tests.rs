@@ -205,6 +205,20 @@ fn another_operators_transaction_gets_a_grace_period() {
 }
 
 #[test]
+fn a_task_competes_with_a_pooled_transaction_only_in_its_turn_or_after_a_long_wait() {
+    let mut pooled = Aggregator::submitting();
+    (pooled.results.tx_status, pooled.results.is_answered) = (Some(TxStatus::Pooled), Some(false));
+    pooled.results.plugin = Some(Decision::Submit);
+    assert_eq!((pooled.next(), pooled.after(5)), (Step::Wait(WakeUp::Block), Step::Read(Query::Turn)));
+    for (has_turn, step) in [(false, Step::Wait(WakeUp::Block)), (true, NEW)] {
+        pooled.results.has_turn = Some(has_turn);
+        assert_eq!(pooled.next(), step);
+    }
+    pooled.results.has_turn = None;
+    assert_eq!((pooled.after(14), pooled.after(1)), (Step::Read(Query::Turn), NEW));
+}
+
+#[test]
 fn a_confirmed_result_from_no_recorded_transaction_ends_the_task_as_answered() {
     let mut lost = Aggregator::lost();
     lost.results.is_answered = Some(true);
