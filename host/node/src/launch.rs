@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eigenshift_chain::rewards;
 use eigenshift_consensus::Group;
+use eigenshift_engine::avs::start_block::with_reorg_margin;
 use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::logic::versions::BundleStore;
 use eigenshift_engine::settings::deadline_problem;
@@ -14,8 +15,8 @@ use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_types::AvsId;
 use eigenshift_types::logic::DEFAULT_CALL_TIME;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +37,7 @@ pub(crate) const PAUSED_FILE: &str = "paused";
 const GENESIS_HASH_FILE: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
+#[cfg(feature = "wasm")]
 pub(crate) const STATE: &str = "state";
 
 /// A node lets the leader replace a voter that it has not reached for half of its own `replace-after`, or for this long.
@@ -237,10 +239,11 @@ impl Start {
                 if let Some(why) = threshold_problem(settings, cluster_publisher_threshold) {
                     return Err(NodeError::Settings(why));
                 }
+                let margin = with_reorg_margin(options.chain.as_ref(), callbacks.as_ref(), *start_block);
                 let start = StartOfLedger {
                     settings: settings.as_ref().clone(),
                     bundle_digest: callbacks.bundle_digest(),
-                    start_block: *start_block,
+                    start_block: self.unless_cancelled(margin.map(Ok)).await?,
                 };
                 Record { predecessor, ..self.unless_cancelled(applicant.bootstrap(start)).await? }
             }

@@ -3,6 +3,7 @@
 //! # Layout
 //! - this file: [`AvsHandle`].
 //! - `start`: constructs and wires up the AVS's components. `host`: resources that all AVSs on a host share.
+//! - [`start_block`]: where a new cluster starts to read events.
 //! - `leader_requests`: requests that only the leader can serve. `serve`: other members' requests to this node.
 //! - `applications`: what the application listener asks of the AVS.
 //! - `request_errors`: whether a client should retry a rejected request.
@@ -35,6 +36,7 @@ mod reversion;
 mod serve;
 mod source_chains;
 mod start;
+pub mod start_block;
 pub mod statement;
 mod stories;
 pub mod succession;

@@ -141,7 +141,7 @@ fn rewind(state: &State, queue: &mut Queue, start: Position) {
 
 /// The lowest start block with which no block schedule repeats a slot that it skips with `start_block`. `ready_block`
 /// is the newest block whose slot can be due.
-fn first_without_repeated_slot(schedules: &[Schedule], ready_block: u64, start_block: u64) -> u64 {
+pub(super) fn first_without_repeated_slot(schedules: &[Schedule], ready_block: u64, start_block: u64) -> u64 {
     let slots = schedules.iter().filter_map(|schedule| match schedule {
         Schedule::Blocks { every, .. } => Some(ready_block - ready_block.checked_rem(*every)?),
         Schedule::Cron { .. } => None,
