@@ -19,7 +19,7 @@ use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
 use crate::signing::guard::{Guard, GuardError, SignedResponse};
 use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
-use crate::tasks::validate::check::inquiry;
+use crate::tasks::validate::check::dry_call;
 
 /// Each listed question costs a plugin call.
 const MAX_LISTED: usize = 20;
@@ -328,7 +328,9 @@ impl AvsHandle {
         let observations = ctx.observations(&task.spec);
         let request = ctx.task(&task.spec).request;
         let spec = TaskSpec { request, bundle_digest: logic.bundle_digest(), ..task.spec };
-        let call = async { inquiry(ctx, &task.trigger, &spec).await?.dry_run(spec.index, &observations).await };
+        let index = spec.index;
+        let call =
+            dry_call(ctx, &task.trigger, &spec, |inquiry| async move { inquiry.dry_run(index, &observations).await });
         let output = ctx.env.timeout(ctx.timeouts.request / 2, call).await;
         let output = output.ok_or_else(|| RequestError::not_now("the plugin did not answer in time"))?;
         let describe =

@@ -72,7 +72,11 @@ impl Refusals {
 
     /// The remainder of the delay that the plugin requested.
     pub fn delay(&self, trigger: &TriggerId, now: Duration) -> Option<Duration> {
-        let Refusal::Until(until) = self.get(trigger)? else { return None };
+        self.delay_under(self.active(), trigger, now)
+    }
+
+    pub fn delay_under(&self, bundle: B256, trigger: &TriggerId, now: Duration) -> Option<Duration> {
+        let (_, Refusal::Until(until)) = self.under(bundle, trigger)? else { return None };
         until.checked_sub(now).filter(|left| !left.is_zero())
     }
 

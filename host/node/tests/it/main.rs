@@ -48,6 +48,7 @@ mod keeper;
 mod listener_attacks;
 mod listings;
 mod load;
+mod long_calls;
 mod mailbox;
 mod native;
 mod neighbours;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use eigenshift_engine::avs::unlock::{Unlock, UnlockScope};
 use eigenshift_engine::status::Cause;
 use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_node::identity;
-use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
 use serde_json::{Value, json};
@@ -96,6 +97,29 @@ async fn an_unlock_is_refused_for_the_active_bundle_and_where_no_open_question_n
     for scope in [json!({ "from": B256::repeat_byte(0x77) }), json!({ "table": u32::MAX }), json!("lost-guard")] {
         assert_unlock_refused(&cluster, scope, "no open question needs this unlock").await;
     }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_preview_of_an_unlock_obeys_the_delay_that_the_plugin_has_requested() {
+    // A certificate needs the second operator too, which never runs.
+    let (Alone { cluster, probe, .. }, [contract, _]) = listening(Plan { enrolled: 2, ..with_deadline() }).await;
+    emit(&cluster, &[contract]).await;
+    let handle = cluster.handle(0);
+    let scope = UnlockScope::From(handle.read(|state| state.bundle));
+    let preview = || handle.unlock(Unlock { scope, accept_two_answers: false });
+    let signed = async {
+        while preview().await.is_err() {
+            cluster.blocks(1).await;
+        }
+    };
+    within("the operator signs", signed).await;
+    probe.fail_tasks(Some(CallError::RetryAfter(Duration::from_secs(600))));
+    let calls = probe.calls();
+    for _ in 0..3 {
+        assert!(preview().await.unwrap().questions[0].problem.is_some());
+    }
+    assert_eq!(probe.calls(), calls + 1);
     cluster.end().await;
 }
 

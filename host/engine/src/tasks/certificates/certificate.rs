@@ -2,10 +2,12 @@
 
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
-use eigenshift_types::{Certificate, SigningDomain, TaskSpec};
+use eigenshift_types::{Bytes, Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
+use crate::logic::long_calls::{CallKey, Stage};
 use crate::logic::{Callbacks, of_certified};
+use crate::signing::guard::locks::Question;
 use crate::tasks::validate::check::dry_answer;
 
 /// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
@@ -22,13 +24,35 @@ pub(crate) async fn certificate_fault(
     // A certificate has no individual operator id and no response extension. A plugin that requires those fields would therefore reject
     // even a valid certificate's payload. So if the plugin rejects this node's own payload too, the rejection is not evidence of a fault.
     if derived.is_err()
-        && let Ok(own) = dry_answer(ctx, logic, trigger, spec).await
-        && let Some(own) = own.first()
-        && conclusive(of_certified(logic, &task, &own.payload).await)?.is_err()
+        && let Some(own) = Box::pin(own_payload(ctx, logic, trigger, spec)).await?
+        && conclusive(of_certified(logic, &task, &own).await)?.is_err()
     {
         return Ok(None);
     }
     Ok(fault(spec, ctx.signing_domain(spec), certificate, &derived))
+}
+
+/// A payload of this node's plugin for the task. Starts no long call, which may cost money. Fails while the task's own one is running.
+async fn own_payload(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    trigger: &TriggerId,
+    spec: &TaskSpec,
+) -> Result<Option<Bytes>, CallError> {
+    if ctx.response_time(spec.bundle_digest).is_zero() {
+        let own = dry_answer(ctx, logic, trigger, spec).await.unwrap_or_default();
+        return Ok(own.into_iter().next().map(|own| own.payload));
+    }
+    let call = ctx.long_calls.progress(&CallKey::of_response(trigger, spec));
+    let created_at = ctx.ledger.read(|state| state.tasks.get(&spec.index).map(|task| task.first_created_at));
+    let question = Question::new(trigger, spec, created_at.unwrap_or_default());
+    let guard = ctx.guard.clone();
+    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.ok().and_then(Result::ok);
+    let signed = stored.filter(|stored| stored.bundle() == Some(spec.bundle_digest));
+    match signed.and_then(|stored| stored.responses.into_iter().next()) {
+        None if call.is_some_and(|call| matches!(call.stage, Stage::Queued | Stage::Running)) => Err(CallError::Busy),
+        own => Ok(own.map(|own| own.payload)),
+    }
 }
 
 /// Fails if the same call could end differently on another node.

@@ -58,8 +58,25 @@ pub(crate) async fn task_of_event(
     ctx.authority.task_of_event(trigger, block, logic, ctx.rules(), &ClusterView::new(ctx)).await
 }
 
-/// Admits a dry run of the bundle that `spec` names.
-pub(crate) async fn inquiry(ctx: &AvsContext, trigger: &TriggerId, spec: &TaskSpec) -> Result<Inquiry, CallError> {
+/// Makes an admitted call to the bundle that `spec` names. A delay that the plugin requests binds dry runs and attempts alike.
+pub(crate) async fn dry_call<T, F: Future<Output = Result<T, CallError>>>(
+    ctx: &AvsContext,
+    trigger: &TriggerId,
+    spec: &TaskSpec,
+    call: impl FnOnce(Inquiry) -> F,
+) -> Result<T, CallError> {
+    let inquiry = Box::pin(inquiry(ctx, trigger, spec)).await?;
+    if let Some(delay) = ctx.refusals.delay_under(spec.bundle_digest, trigger, ctx.now()) {
+        return Err(CallError::RetryAfter(delay));
+    }
+    let result = call(inquiry).await;
+    if let Err(delay @ CallError::RetryAfter(_)) = &result {
+        ctx.refusals.note_under(spec.bundle_digest, trigger, Some(delay), ctx.now());
+    }
+    result
+}
+
+async fn inquiry(ctx: &AvsContext, trigger: &TriggerId, spec: &TaskSpec) -> Result<Inquiry, CallError> {
     let query = ObservationRequest::of(trigger, spec, ctx.task(spec).request);
     let admitted = async { ctx.authority.admit(&query, true, &ctx.claims()?, &ClusterView::new(ctx)).await };
     admitted.await.map_err(|why| match why {
@@ -78,5 +95,5 @@ pub(crate) async fn dry_answer(
     if logic.observer().is_some() {
         return answer(logic, &ctx.task(spec), &ctx.observations(spec), &DryRunSigner).await;
     }
-    Box::pin(inquiry(ctx, trigger, spec)).await?.answer(spec.index).await
+    dry_call(ctx, trigger, spec, |inquiry| async move { inquiry.answer(spec.index).await }).await
 }

@@ -1,0 +1,79 @@
+//! Calls that may take minutes, and cost money.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use eigenshift_engine::logic::Callbacks;
+use eigenshift_engine::logic::signer::Signer;
+use eigenshift_node::Logic;
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until};
+use eigenshift_types::logic::{AggregateKey, CallError, PeerResponse, ProcessError, Signable, Task};
+use eigenshift_types::{B256, Bytes, OperatorId, Outcome};
+
+/// Rejects a response without an operator, and therefore the payload of every certificate.
+struct Slow {
+    probe: Probe,
+    rejections: AtomicU32,
+}
+
+#[async_trait]
+impl Callbacks for Slow {
+    fn bundle_digest(&self) -> B256 {
+        self.probe.bundle_digest()
+    }
+
+    fn max_keys(&self) -> usize {
+        1
+    }
+
+    fn call_time(&self) -> Duration {
+        Duration::from_secs(60)
+    }
+
+    async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        self.probe.on_task_request(task).await
+    }
+
+    async fn on_submit_task_to_leader(
+        &self,
+        task: &Task,
+        responses: &[Bytes],
+        signer: &dyn Signer,
+    ) -> Result<Vec<Signable>, CallError> {
+        self.probe.on_submit_task_to_leader(task, responses, signer).await
+    }
+
+    async fn on_leader_process_task_response(
+        &self,
+        task: &Task,
+        response: &PeerResponse,
+    ) -> Result<AggregateKey, ProcessError> {
+        if response.operator_id == OperatorId::default() {
+            self.rejections.fetch_add(1, Ordering::SeqCst);
+            return Err(ProcessError::Rejected { code: "no-operator".to_owned(), message: String::new() });
+        }
+        self.probe.on_leader_process_task_response(task, response).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checking_a_certificate_starts_no_second_long_call() {
+    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(2) }).await;
+    let logics = [0, 1].map(|_| Arc::new(Slow { probe: Probe::new(false), rejections: AtomicU32::new(0) }));
+    for (number, logic) in logics.iter().enumerate() {
+        cluster.run(number, Logic::Native(logic.clone())).await;
+    }
+    cluster.wait_voters(2).await;
+    let follower = &logics[1 - cluster.leader().await];
+    let task = cluster.request("slow", [7]).await;
+    assert_eq!(cluster.ended(task).await.1, Outcome::Done);
+    until("the certificate's payload and the node's own are checked", || {
+        follower.rejections.load(Ordering::SeqCst) >= 2
+    })
+    .await;
+    assert_eq!(follower.probe.calls(), 1);
+    cluster.end().await;
+}
