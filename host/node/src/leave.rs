@@ -8,6 +8,7 @@ use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{LedgerClient, Replica};
 use eigenshift_ledger::Command;
 use eigenshift_types::AvsId;
+use futures::TryFutureExt;
 use tokio::sync::watch;
 
 use crate::error::NodeError;
@@ -68,8 +69,13 @@ impl Inner {
         let group = self.start_group(record, &replica).await?;
         let ledger = self.ledger(record, &replica, &group);
         let mut blocker = "there is currently no leader".to_owned();
+        let mut stopped = group.stopped();
         let result = tokio::select! {
             result = self.wait_until_removed(record, &group, &ledger, guard_writes, &mut blocker) => result,
+            // A timeout would suggest `--force`, although the cluster may still need this node's vote to complete the removal.
+            Ok(why) = stopped.wait_for(Option::is_some).map_ok(|why| why.clone().unwrap_or_default()) => {
+                Err(Some(NodeError::GroupStopped(why)))
+            }
             () = self.env.clock.sleep(REMOVAL_TIMEOUT) => Err(None),
             () = self.stop.cancelled() => Err(Some(NodeError::Stopping)),
         };

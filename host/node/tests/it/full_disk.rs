@@ -1,9 +1,9 @@
-//! Full disks.
+//! Full and failing disks.
 
 use std::sync::Arc;
 
 use eigenshift_node::Phase;
-use eigenshift_testing::cluster::{Cluster, Plan, until, within};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within, within_long};
 use eigenshift_types::Outcome;
 
 use crate::gated_disk::Gates;
@@ -22,9 +22,8 @@ async fn begin_snapshots(cluster: &Cluster) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_complete_on_full_disks_and_snapshots_resume_when_space_is_freed() {
-    let mut cluster = Cluster::prepare(&Plan::of(OPERATORS)).await;
+async fn start() -> (Cluster, Gates) {
+    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(OPERATORS) }).await;
     let gates = Gates::new(Arc::clone(&cluster.env.disk), cluster.directory.path());
     cluster.env.disk = Arc::new(gates.clone());
     for number in 0..OPERATORS {
@@ -32,6 +31,35 @@ async fn tasks_complete_on_full_disks_and_snapshots_resume_when_space_is_freed()
         cluster.run(number, logic).await;
     }
     cluster.wait_voters(OPERATORS).await;
+    (cluster, gates)
+}
+
+/// A timeout would advise `--force`, which takes away a vote that the cluster may still need.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_reports_a_failed_store_instead_of_timing_out() {
+    let (mut cluster, gates) = start().await;
+    let leader = cluster.leader().await;
+    let [leaving, absent] = [1, 2].map(|offset| (leader + offset) % OPERATORS);
+    let node = cluster.handle(leaving).identity().node;
+    within("a pause", cluster.node(leaving).pause(&cluster.service.avs)).await.unwrap();
+    cluster.stop(absent).await;
+    let handle = cluster.handle(leader);
+    let applied = handle.read(|state| state.applied);
+    let fail = async {
+        wait(handle, "the leaving node votes again", |state| (state.applied > applied).then_some(())).await;
+        gates.kill(&cluster.operators[leaving].directory);
+        drop(handle.group().transfer_leadership(node).await);
+    };
+    let (removal, ()) =
+        tokio::join!(within_long("the removal", cluster.node(leaving).remove(&cluster.service.avs, false)), fail);
+    assert!(removal.as_ref().is_err_and(|error| error.code() != "not-left"), "{removal:?}");
+    cluster.kill(leaving);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_complete_on_full_disks_and_snapshots_resume_when_space_is_freed() {
+    let (cluster, gates) = start().await;
     answer(&cluster, "with free space").await;
     gates.set_full(true);
     begin_snapshots(&cluster).await;
