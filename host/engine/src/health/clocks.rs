@@ -92,7 +92,18 @@ struct ClockState {
     chain: Option<i64>,
     has_seen_block: bool,
     verdict: Verdict,
+    /// The last verdict that was not a dispute. Members often stop replying before they leave.
+    settled: Verdict,
     was_wrong: bool,
+}
+
+impl ClockState {
+    fn decide(&mut self, verdict: Verdict) {
+        self.verdict = verdict.after(self.settled, self.chain);
+        if self.verdict != Verdict::Dispute {
+            self.settled = self.verdict;
+        }
+    }
 }
 
 #[derive(Default)]
@@ -186,7 +197,7 @@ impl Clocks {
         state.replies = clocks.len() - 1;
         let has_no_replies = clocks.len() == 1 && has_unresponsive_member;
         let verdict = if has_no_replies { Verdict::Dispute } else { Verdict::of(clocks, state.chain) };
-        state.verdict = verdict.after(state.verdict, state.chain);
+        state.decide(verdict);
         drop(state);
         let complaint = self.complaint(clock);
         if std::mem::replace(&mut self.state.lock().was_wrong, complaint.is_some()) != complaint.is_some() {
@@ -226,6 +237,15 @@ mod tests {
         let verdicts = [Some(-4_999), Some(5_000), None].map(|chain| Verdict::NoPeerClocks.after(agreed, chain));
         assert_eq!(verdicts, [agreed, Verdict::NoPeerClocks, Verdict::NoPeerClocks]);
         assert_eq!(Verdict::Dispute.after(agreed, Some(0)), Verdict::Dispute);
+    }
+
+    #[test]
+    fn the_last_member_keeps_the_agreed_time_although_the_others_were_silent_before_they_left() {
+        let mut state = ClockState { chain: Some(0), ..ClockState::default() };
+        for verdict in [Verdict::Agreed(0), Verdict::Dispute, Verdict::NoPeerClocks] {
+            state.decide(verdict);
+        }
+        assert_eq!(state.verdict, Verdict::Agreed(0));
     }
 
     #[test]
