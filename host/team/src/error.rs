@@ -78,6 +78,13 @@ pub enum TeamError {
         "the strategy {0} is not whitelisted, so nobody can deposit into it: give the strategy's address, not its token's"
     )]
     Strategy(Address),
+    /// A new operator set would have the strategy for natively restaked ether. ELIP-018 pauses its allocation and slashing, and an operator
+    /// allocates all strategies in one transaction.
+    #[error(
+        "the strategy {0} is native ether, whose allocation EigenLayer pauses (ELIP-018), so no operator could join: remove it from \
+         `strategies`, and use that of a token, such as stETH"
+    )]
+    NativeEther(Address),
     /// Eigen Labs' calculators add up the shares of all strategies, whatever they are worth.
     #[error(
         "the calculator adds up the shares of all strategies, without prices: list one strategy, name a calculator of your own, or set \
@@ -256,6 +263,7 @@ impl TeamError {
             Self::NoSafe { .. } => "launch-no-safe",
             Self::NoCode { .. } => "launch-no-code",
             Self::Strategy(_) => "launch-strategy",
+            Self::NativeEther(_) => "launch-native-ether",
             Self::UnequalShares => "launch-unequal-shares",
             Self::Calculator(_) | Self::CalculatorKeys(_) | Self::ObsoleteCalculator(_) => "launch-calculator",
             Self::TransportStopped { .. } => "launch-transport-stopped",

@@ -203,6 +203,9 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     OPERATORS.fill(&mut draft, &args.operator)?;
 
     let file = draft.write(Path::new(LAUNCH_FILE))?;
+    if file.eigenlayer.is_some() {
+        eprintln!("{}", eigenshift_team::launch::SHUTDOWN_NOTICE);
+    }
     let command = format!("eigenshift team launch {LAUNCH_FILE} {}", endpoints(&file));
     println!(
         "wrote {LAUNCH_FILE}. Read it, and then launch with key files, or with a Safe and the publishers' wallets:"

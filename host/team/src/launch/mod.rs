@@ -38,6 +38,11 @@ use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 /// How the code of an account with an EIP-7702 delegation begins.
 const DELEGATION_PREFIX: &str = "0xef0100";
 
+/// What a team must know before it pays for an operator set.
+pub const SHUTDOWN_NOTICE: &str = "warning: Eigen Labs proposes to shut down the operator tables and certificate verifiers that this AVS \
+    needs (ELIP-020), and reward submissions (ELIP-022). Both are drafts without a date. If they pass, the AVS stops answering once its last \
+    table is stale, and cannot change its checker. See docs/teams/launch.md, \"EigenLayer's proposed shutdown\"";
+
 async fn survey(team: &Team) -> Result<(Lock, State, Vec<Step>), TeamError> {
     let lock = team.lock()?;
     let state = State::read(team, &lock).await?;
@@ -98,6 +103,9 @@ fn service(team: &Team, state: &State) -> Result<Service, TeamError> {
 /// Checks and simulates the whole launch. Writes nothing.
 #[eigenshift_env::boxed]
 pub async fn check(team: &Team, delivery: &Delivery) -> Result<Checked, TeamError> {
+    if team.file.eigenlayer.is_some() {
+        (team.progress)(&format!("# {SHUTDOWN_NOTICE}"));
+    }
     check_chain(team).await?;
     // An interrupted run may have left a transaction behind.
     team.wait_for_pending(delivery).await?;

@@ -14,7 +14,7 @@ use crate::create2::FACTORY;
 use crate::file::{EigenLayer, Operator};
 use crate::{LaunchFile, Step, TeamError};
 
-/// Stands for natively restaked ether. It has no contract, and is on no whitelist.
+/// Stands for natively restaked ether. It has no contract.
 const BEACON_CHAIN_STRATEGY: Address = address!("0xbeaC0eeEeeeeEEeEeEEEEeeEEeEeeeEeeEEBEaC0");
 /// EigenLayer counts its delays in blocks of Ethereum.
 const BLOCK_SECONDS: u64 = 12;
@@ -94,8 +94,10 @@ fn check_existing(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) ->
 /// Refuses values that EigenLayer would accept, but with which the AVS would not work. Checks only what is still to be created, so that
 /// EigenLayer's later changes do not fail a finished launch.
 fn check_new(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) -> Result<(), TeamError> {
-    let unlisted = set.unlisted.iter().find(|strategy| **strategy != BEACON_CHAIN_STRATEGY);
-    if let (None, Some(strategy)) = (&set.strategies, unlisted) {
+    if set.strategies.is_none() && eigenlayer.strategies.contains(&BEACON_CHAIN_STRATEGY) {
+        return Err(TeamError::NativeEther(BEACON_CHAIN_STRATEGY));
+    }
+    if let (None, Some(strategy)) = (&set.strategies, set.unlisted.first()) {
         return Err(TeamError::Strategy(*strategy));
     }
     if set.reservation.is_none() {
@@ -279,6 +281,14 @@ mod tests {
         assert_eq!(count(Standing { is_known: true, ..new }, &[]), 0);
         let changed = Standing { is_known: true, is_allowed: true, stake: U96::from(3_u64), lacks_refunds: false };
         assert_eq!(count(changed, &[]), 0);
+    }
+
+    #[test]
+    fn native_ether_is_refused_only_for_a_new_set() {
+        let mut file = parse(EXAMPLE).unwrap();
+        file.eigenlayer.as_mut().unwrap().strategies.push(BEACON_CHAIN_STRATEGY);
+        assert_eq!(plan(&file, &fresh(&file)).unwrap_err().code(), "launch-native-ether");
+        plan(&file, &finished(&file)).unwrap();
     }
 
     #[test]
