@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
+use crate::stages::inputs::git;
 use crate::stages::run::Skipped;
 use crate::{demo_plugin, fuzz, mcl};
 
@@ -112,18 +113,18 @@ pub fn licences(workspace: &Workspace) -> Result<()> {
 /// RustSec publishes several advisories a week.
 const MAX_ADVISORY_AGE_DAYS: u64 = 14;
 
-/// Whether a database in this folder has a recent commit. The time of its download would not reveal a stale mirror.
-fn has_recent_database(folder: &Path, now: SystemTime) -> bool {
-    let is_recent = |database: PathBuf| {
-        let log = Command::new("git")
-            .arg("--git-dir")
-            .arg(database.join(".git"))
-            .args(["log", "-1", "--format=%ct"])
-            .output();
-        let committed: u64 = String::from_utf8_lossy(&log.ok()?.stdout).trim().parse().ok()?;
-        Some(now <= SystemTime::UNIX_EPOCH + Duration::from_secs(committed + MAX_ADVISORY_AGE_DAYS * 86_400))
-    };
-    folder.read_dir().into_iter().flatten().flatten().any(|entry| is_recent(entry.path()) == Some(true))
+/// The Unix time of the newest database in this folder, if it has a recent commit. The time of its download would not reveal a stale mirror.
+fn recent_database(folder: &Path, now: SystemTime) -> Option<u64> {
+    let committed = |database: PathBuf| git(&database, &["log", "-1", "--format=%ct"])?.parse::<u64>().ok();
+    let newest = folder.read_dir().into_iter().flatten().flatten().filter_map(|entry| committed(entry.path())).max();
+    newest.filter(|time| now <= SystemTime::UNIX_EPOCH + Duration::from_secs(time + MAX_ADVISORY_AGE_DAYS * 86_400))
+}
+
+/// The Unix time of this machine's RustSec database, if that is recent.
+pub fn advisory_time() -> Option<u64> {
+    let cargo_home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let cargo_home = cargo_home.or_else(|| Some(std::env::home_dir()?.join(".cargo")))?;
+    recent_database(&cargo_home.join("advisory-dbs"), SystemTime::now())
 }
 
 /// Returns what a release says about its dependencies. Fails if an advisory applies.
@@ -140,9 +141,7 @@ pub fn advisory_statement(workspace: &Workspace) -> Result<String> {
 
 /// Checks the dependencies against RustSec's database, if this machine has a recent copy. No stage downloads one.
 pub fn advisories(workspace: &Workspace) -> Result<()> {
-    let cargo_home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    let cargo_home = cargo_home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).unwrap_or_default();
-    if !has_recent_database(&cargo_home.join("advisory-dbs"), SystemTime::now()) {
+    if advisory_time().is_none() {
         bail!(Skipped(format!(
             "there is no advisory database of the last {MAX_ADVISORY_AGE_DAYS} days; `cargo deny fetch db` downloads it"
         )));
@@ -169,8 +168,9 @@ mod tests {
     #[test]
     fn only_a_database_with_a_recent_commit_counts() {
         let folder = tempfile::tempdir().unwrap();
-        let counts_after =
-            |days: u64| has_recent_database(folder.path(), SystemTime::now() + Duration::from_secs(days * 86_400));
+        let counts_after = |days: u64| {
+            recent_database(folder.path(), SystemTime::now() + Duration::from_secs(days * 86_400)).is_some()
+        };
         std::fs::create_dir(folder.path().join("db")).unwrap();
         assert!(!counts_after(0));
         for command in

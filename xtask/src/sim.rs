@@ -1,5 +1,7 @@
 //! Runs the simulator: one process per seed.
 
+use std::fs::File;
+use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -116,6 +118,11 @@ impl Options {
 
 /// Cargo arguments for an optimised build of only the simulator.
 const OPTIMISED_BUILD_ARGS: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
+
+/// Has the simulator's arguments for each run that has ever failed.
+const FAILED_SEEDS: &str = "host/sim/failed-seeds.txt";
+/// About ten CPU minutes for all modes together.
+const SEEDS_OF_EACH_MODE: u64 = 30;
 
 /// These have so many questions that they need an optimised build.
 const BACKLOG_SCENARIOS: [&str; 7] = [
@@ -347,7 +354,28 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         Options { seeds: 6, ..Options::faulty_endpoints() },
         Options { seeds: 3, captured: true, ..Options::ecdsa() },
     ];
-    check_runs(modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode))), false)
+    let fixed = modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode)));
+    check_runs(failed_runs(&workspace.root, &program)?.into_iter().chain(fixed), false)
+}
+
+fn failed_runs(root: &Path, program: &Path) -> Result<Vec<Command>> {
+    let text =
+        std::fs::read_to_string(root.join(FAILED_SEEDS)).with_context(|| format!("cannot read {FAILED_SEEDS}"))?;
+    let run = |line: &str| {
+        let mut run = Command::new(program);
+        run.args(line.split_whitespace());
+        run
+    };
+    Ok(text.lines().filter(|line| line.starts_with("--")).map(run).collect())
+}
+
+/// Makes a run that has failed part of the stage `sim`.
+fn note_as_failed(root: &Path, run: &Command) -> Result<()> {
+    let line = arguments(run);
+    if failed_runs(root, Path::new(""))?.iter().all(|known| arguments(known) != line) {
+        File::options().append(true).open(root.join(FAILED_SEEDS))?.write_all(format!("{line}\n").as_bytes())?;
+    }
+    Ok(())
 }
 
 /// The stage `scenarios`: the simulator's long tests, the large backlogs, and the scenarios about slow calls.
@@ -363,10 +391,9 @@ pub fn scenarios(workspace: &Workspace) -> Result<()> {
     check_runs(backlogs.into_iter().chain(slow).chain(overloads), true).and(tests)
 }
 
-/// The search `seeds`. It runs each seed in each mode, and then the next seed.
-pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
-    let program = build_optimised(workspace)?;
-    let modes = [
+/// The kinds of run that have random faults.
+fn modes() -> [Options; 15] {
+    [
         Options::default(),
         Options { adversary: true, ..Options::default() },
         Options { outages: true, ..Options::default() },
@@ -382,16 +409,45 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
         Options { state: true, ..Options::default() },
         Options { captured: true, ..Options::default() },
         Options::faulty_endpoints(),
-    ];
+    ]
+}
+
+/// The stage `modes`: the first trials of the search `seeds`.
+pub fn each_mode(workspace: &Workspace) -> Result<()> {
+    let program = build_optimised(workspace)?;
+    check_runs((0..SEEDS_OF_EACH_MODE).flat_map(|seed| modes().map(|mode| sim_command(&program, seed, &mode))), false)
+}
+
+/// The search `seeds`. It runs each seed in each mode, and then the next seed.
+pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
+    let program = build_optimised(workspace)?;
+    let modes = modes();
     let trial = move |number, _| {
         let (mode, seed) = Search::in_turn(&modes, number)?;
         let mut run = sim_command(&program, seed, mode);
         let result = RunResult::of(&mut run)?;
         if !result.passed {
             println!("{}", result.output);
+            note_as_failed(&workspace.root, &run)?;
         }
         ensure!(result.passed, "{} {}", program.display(), arguments(&run));
         Ok(())
     };
     Ok(Search { threads: parallel::cores(), trial: Box::new(trial) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_run_is_noted_once_and_repeated_with_the_same_arguments() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("host/sim")).unwrap();
+        std::fs::write(root.path().join(FAILED_SEEDS), "# A comment.\n").unwrap();
+        let run = sim_command(Path::new("sim"), 7, &Options::ecdsa());
+        note_as_failed(root.path(), &run).and_then(|()| note_as_failed(root.path(), &run)).unwrap();
+        let repeated = failed_runs(root.path(), Path::new("sim")).unwrap();
+        assert_eq!(Vec::from_iter(repeated.iter().map(arguments)), [arguments(&run)]);
+    }
 }

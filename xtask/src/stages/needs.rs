@@ -1,5 +1,6 @@
 //! What stages need besides Rust. Each tool is installed, or named with its remedy, before anything is built.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
@@ -21,6 +22,8 @@ pub enum Need {
     Packaging,
     /// A Rust compiler with the standard library for macOS.
     MacosRust,
+    /// A copy of RustSec's database. Without one, the stage is skipped.
+    Advisories,
     /// The workspace's tests and programs. Their tools are installed at once; they are built before the first stage that needs them.
     /// This comes last, because it may compile the standard library for plugins.
     Tests,
@@ -45,8 +48,26 @@ impl Need {
             Self::Registry => shipping::registry(workspace).and_then(|_| shipping::skopeo(workspace)).map(drop),
             Self::MacosRust => macos::rust(workspace).map(drop),
             Self::Packaging => packaged::require_stage_tools(workspace),
+            Self::Advisories => Ok(()),
         }
     }
+
+    /// Names the version of what the machine provides. Lock files pin the other tools.
+    pub fn version(self, root: &Path) -> Option<String> {
+        match self {
+            Self::Node => Some(format!("node {}", printed(root, "node", "--version"))),
+            Self::Python => Some(printed(root, "python3", "--version")),
+            Self::Go => Some(printed(root, "go", "version")),
+            Self::Advisories => Some(format!("RustSec of {}", checks::advisory_time().unwrap_or_default())),
+            _ => None,
+        }
+    }
+}
+
+/// Returns what a program prints, or nothing if it is missing.
+pub fn printed(folder: &Path, program: &str, argument: &str) -> String {
+    let output = Command::new(program).arg(argument).current_dir(folder).output();
+    output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }
 
 /// Fails if one of the programs is not on the `PATH`. Each comes with its Debian package.

@@ -1,18 +1,24 @@
-//! Each stage's last result, in `target/xtask/record`.
+//! Each stage's results.
 //!
-//! A result counts only for the sources on which it was reached. `STAGE.json` has the result, and `STAGE.passed` lists the steps and
-//! tests that have passed on those sources, so that `--all` can resume within a stage.
+//! A result counts only for the inputs and the toolchain with which it was reached. [`PASSES`] is committed, so a pass outlives the
+//! machine. In `target/xtask/record`, `STAGE.json` has the last result, and `STAGE.passed` lists the steps and tests that have passed, so
+//! that `--all` can resume within a stage.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
-use eigenshift_testing::setup::sources;
-use eigenshift_testing::setup::workspace::{self, Workspace};
+use eigenshift_testing::setup::{sources, workspace};
 use serde::{Deserialize, Serialize};
 
-pub const HEADING: &str = "stage         result               commit     seconds  CPU seconds  steps";
+use super::inputs::{self, Input};
+use super::{Stage, needs};
+
+/// Has a line for each stage that has passed: its name, the hash of its inputs, and the toolchain.
+pub const PASSES: &str = ".ci/passes";
 
 /// The variable in which a stage's process gets the path of its `STAGE.passed`.
 pub const PASSED_VARIABLE: &str = "EIGENSHIFT_PASSED";
@@ -36,80 +42,112 @@ pub struct Entry {
     pub note: String,
     pub seconds: u64,
     pub cpu_seconds: u64,
-    /// Ends with `+` if the sources had uncommitted changes.
-    pub commit: String,
-    /// The hash of the sources. Empty if they changed while the stage ran.
-    pub tree: String,
+    /// The stage's [`Record::key`]. Empty if its inputs changed while it ran.
+    pub key: String,
 }
 
 pub struct Record {
     root: PathBuf,
-    commit: String,
-    tree: String,
+    /// For each stage, its inputs and its key when the record was opened.
+    stages: BTreeMap<&'static str, (&'static [Input], String)>,
+    /// Both lanes of a run write [`PASSES`].
+    writing: Mutex<()>,
 }
 
-/// Returns git's output, or none outside a clone.
-fn git(root: &Path, arguments: &[&str]) -> Option<String> {
-    let output = std::process::Command::new("git").args(arguments).current_dir(root).output().ok()?;
-    let is_clone = root.join(".git").exists() && output.status.success();
-    is_clone.then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
-}
-
-/// Hashes all files that git does not ignore: tests leave some of the others among the sources.
-fn tree(root: &Path) -> Result<String> {
-    let listed = git(root, &["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).unwrap_or_default();
-    let files: Vec<&str> = listed.split_terminator('\0').filter(|file| root.join(file).is_file()).collect();
-    sources::hash(root, if files.is_empty() { &[""] } else { &files })
+fn hash(root: &Path, files: &[String], inputs: &[Input]) -> Result<String> {
+    let read = Vec::from_iter(files.iter().map(String::as_str).filter(|file| inputs::has(inputs, file)));
+    Ok(sources::hash(root, &read)?.chars().take(32).collect())
 }
 
 impl Record {
-    pub fn open(workspace: &Workspace) -> Result<Self> {
-        let root = workspace.root.clone();
-        let commit = git(&root, &["rev-parse", "--short=8", "HEAD"]).unwrap_or_else(|| "none".to_owned());
-        let is_edited = git(&root, &["status", "--porcelain"]).is_some_and(|changes| !changes.is_empty());
-        Ok(Self { commit: commit + if is_edited { "+" } else { "" }, tree: tree(&root)?, root })
+    pub fn open(root: &Path, stages: &[&Stage]) -> Result<Self> {
+        let files = inputs::files(root)?;
+        let rust = format!("{} on {}", needs::printed(root, "rustc", "--version"), std::env::consts::ARCH);
+        let mut keys = BTreeMap::new();
+        for stage in stages {
+            let tools: String =
+                stage.needs.iter().filter_map(|need| Some(format!(", {}", need.version(root)?))).collect();
+            keys.insert(stage.name, (stage.inputs, format!("{} {rust}{tools}", hash(root, &files, stage.inputs)?)));
+        }
+        Ok(Self { root: root.to_owned(), stages: keys, writing: Mutex::default() })
     }
 
     pub fn path(&self, name: &str, extension: &str) -> PathBuf {
         self.root.join(format!("target/xtask/record/{name}.{extension}"))
     }
 
-    /// Returns none if the stage has never run, or its file is damaged.
-    pub fn read(&self, stage: &str) -> Option<Entry> {
-        serde_json::from_slice(&std::fs::read(self.path(stage, "json")).ok()?).ok()
+    /// The hash of the stage's inputs, a space, and its toolchain.
+    fn key(&self, stage: &str) -> &str {
+        self.stages.get(stage).map_or("unknown", |(_, key)| key)
     }
 
+    /// The stage's last result on this machine, if that is for the present key.
+    fn current(&self, stage: &str) -> Option<Entry> {
+        let entry: Entry = serde_json::from_slice(&std::fs::read(self.path(stage, "json")).ok()?).ok()?;
+        (entry.key == self.key(stage)).then_some(entry)
+    }
+
+    /// The key of each stage's last pass.
+    fn passes(&self) -> BTreeMap<String, String> {
+        let text = std::fs::read_to_string(self.root.join(PASSES)).unwrap_or_default();
+        text.lines().filter_map(|line| line.split_once(' ')).map(|(stage, key)| (stage.into(), key.into())).collect()
+    }
+
+    /// A later failure on this machine outweighs a pass.
     pub fn has_passed(&self, stage: &str) -> bool {
-        self.read(stage).is_some_and(|entry| entry.outcome == Outcome::Passed && entry.tree == self.tree)
+        match self.current(stage).filter(|entry| entry.outcome != Outcome::Skipped) {
+            Some(entry) => entry.outcome == Outcome::Passed,
+            None => self.passes().get(stage).is_some_and(|key| key == self.key(stage)),
+        }
     }
 
-    /// Replaces the stage's result with "unfinished". With `resume`, keeps what has passed on the same sources.
+    /// Replaces the stage's result with "unfinished". With `resume`, keeps what has passed with the same key.
     pub fn begin(&self, stage: &str, resume: bool) -> Result<()> {
-        if !(resume && self.read(stage).is_some_and(|entry| entry.tree == self.tree)) {
+        if !(resume && self.current(stage).is_some()) {
             let passed = self.path(stage, "passed");
             std::fs::create_dir_all(passed.parent().unwrap_or(&passed))?;
             std::fs::write(&passed, "").with_context(|| format!("cannot write {}", passed.display()))?;
         }
-        self.write(stage, Entry::default(), self.tree.clone())
+        self.write(stage, &Entry { key: self.key(stage).to_owned(), ..Entry::default() })
     }
 
     pub fn end(&self, stage: &str, entry: Entry) -> Result<()> {
-        // A file can vanish while the sources are hashed.
-        let unchanged = tree(&self.root).ok().filter(|tree| *tree == self.tree);
-        self.write(stage, entry, unchanged.unwrap_or_default())
+        let (inputs, key) = self.stages.get(stage).context("the record was not opened for this stage")?;
+        // A file can vanish while the inputs are hashed.
+        let now = inputs::files(&self.root).and_then(|files| hash(&self.root, &files, inputs));
+        if !now.is_ok_and(|hash| key.starts_with(&hash)) {
+            return self.write(stage, &entry);
+        }
+        let _writing = self.writing.lock();
+        let mut passes = self.passes();
+        match entry.outcome {
+            Outcome::Passed => drop(passes.insert(stage.to_owned(), key.clone())),
+            Outcome::Failed => drop(passes.remove(stage)),
+            Outcome::Skipped | Outcome::Unfinished => {}
+        }
+        let text: String = passes.iter().map(|(stage, key)| format!("{stage} {key}\n")).collect();
+        let path = self.root.join(PASSES);
+        std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
+        workspace::write_if_changed(&path, text.as_bytes())?;
+        self.write(stage, &Entry { key: key.clone(), ..entry })
     }
 
-    fn write(&self, stage: &str, entry: Entry, tree: String) -> Result<()> {
-        let entry = Entry { commit: self.commit.clone(), tree, ..entry };
-        workspace::write_if_changed(&self.path(stage, "json"), &serde_json::to_vec_pretty(&entry)?).map(drop)
+    fn write(&self, stage: &str, entry: &Entry) -> Result<()> {
+        workspace::write_if_changed(&self.path(stage, "json"), &serde_json::to_vec_pretty(entry)?).map(drop)
     }
 
-    /// Returns the stage's row under [`HEADING`], without its steps.
-    pub fn row(&self, stage: &str) -> String {
-        let Some(entry) = self.read(stage) else { return format!("{stage:<14}{:<52}", "never run") };
-        let Entry { outcome, commit, seconds, cpu_seconds, tree, .. } = entry;
-        let result = format!("{outcome:?}{}", if tree == self.tree { "" } else { ", outdated" }).to_lowercase();
-        format!("{stage:<14}{result:<21}{commit:<10}{seconds:>8}{cpu_seconds:>13}")
+    /// Says why a stage has not passed.
+    pub fn verdict(&self, stage: &str) -> String {
+        if let Some(Entry { outcome, note, .. }) = self.current(stage) {
+            return format!("{}  {note}", format!("{outcome:?}").to_lowercase());
+        }
+        match self.passes().get(stage).and_then(|key| key.split_once(' ')) {
+            None => "has no pass".to_owned(),
+            Some((hash, tools)) if self.key(stage).starts_with(hash) => {
+                format!("passed with another toolchain: {tools}")
+            }
+            Some(_) => "passed on other inputs".to_owned(),
+        }
     }
 }
 
@@ -128,11 +166,14 @@ pub fn note_as_passed(unit: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::{Tier, stage};
     use super::*;
+
+    const STAGE: Stage = stage(Tier::First, "stage", &[], &[Input::Product], &[]);
 
     fn open(root: &Path, source: &str) -> Record {
         std::fs::write(root.join("source"), source).unwrap();
-        Record::open(&Workspace { root: root.to_owned(), cache: PathBuf::new() }).unwrap()
+        Record::open(root, &[&STAGE]).unwrap()
     }
 
     fn run(record: &Record, outcome: Outcome) {
@@ -141,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_pass_on_the_same_sources_counts() {
+    fn only_a_pass_on_the_same_inputs_counts() {
         let root = tempfile::tempdir().unwrap();
         let record = open(root.path(), "1");
         for outcome in [Outcome::Skipped, Outcome::Failed, Outcome::Passed] {
@@ -149,23 +190,44 @@ mod tests {
             assert_eq!(record.has_passed("stage"), outcome == Outcome::Passed);
         }
         let edited = open(root.path(), "2");
-        assert!(!edited.has_passed("stage") && edited.row("stage").contains("passed, outdated"));
+        assert!(!edited.has_passed("stage") && edited.verdict("stage") == "passed on other inputs");
+        std::fs::write(root.path().join("page.md"), "no input").unwrap();
         assert!(open(root.path(), "1").has_passed("stage"));
     }
 
     #[test]
-    fn a_killed_stage_loses_its_earlier_pass_and_a_damaged_file_is_no_pass() {
+    fn a_pass_counts_on_another_machine_unless_the_toolchain_differs_or_the_stage_has_failed_since() {
+        let root = tempfile::tempdir().unwrap();
+        let passes = root.path().join(PASSES);
+        let elsewhere = || {
+            workspace::remove_folder(&root.path().join("target")).unwrap();
+            open(root.path(), "1")
+        };
+        run(&elsewhere(), Outcome::Passed);
+        assert!(elsewhere().has_passed("stage"));
+        run(&elsewhere(), Outcome::Failed);
+        assert!(!elsewhere().has_passed("stage"));
+
+        run(&elsewhere(), Outcome::Passed);
+        std::fs::write(&passes, std::fs::read_to_string(&passes).unwrap().replace("rustc 1.", "rustc 0.")).unwrap();
+        let record = elsewhere();
+        assert!(!record.has_passed("stage") && record.verdict("stage").contains("another toolchain: rustc 0."));
+    }
+
+    #[test]
+    fn a_killed_stage_loses_its_earlier_pass_and_damaged_files_are_no_pass() {
         let root = tempfile::tempdir().unwrap();
         let record = open(root.path(), "1");
         run(&record, Outcome::Passed);
         record.begin("stage", false).unwrap();
-        assert!(!record.has_passed("stage") && record.row("stage").contains("unfinished"));
+        assert!(!record.has_passed("stage") && record.verdict("stage").contains("unfinished"));
         std::fs::write(record.path("stage", "json"), "{").unwrap();
-        assert!(record.row("stage").contains("never run"));
+        std::fs::write(root.path().join(PASSES), "stage\n<<<<<<< HEAD").unwrap();
+        assert!(!record.has_passed("stage") && record.verdict("stage") == "has no pass");
     }
 
     #[test]
-    fn a_pass_counts_for_no_sources_if_they_changed_meanwhile() {
+    fn a_pass_counts_for_no_inputs_if_they_changed_meanwhile() {
         let root = tempfile::tempdir().unwrap();
         let record = open(root.path(), "1");
         record.begin("stage", false).unwrap();
@@ -175,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn passed_tests_are_kept_only_to_resume_on_the_same_sources() {
+    fn passed_tests_are_kept_only_to_resume_on_the_same_inputs() {
         let root = tempfile::tempdir().unwrap();
         let is_kept = |source: &str, resume: bool| {
             let first = open(root.path(), "1");

@@ -46,8 +46,9 @@ struct Run<'a> {
 /// Runs all jobs, also after a failure. Fails if one of them has failed.
 pub(super) fn jobs(workspace: &Workspace, mut jobs: Vec<Job>, arguments: &TestArgs) -> Result<()> {
     let _lock = super::exclusive(workspace)?;
-    let run = Run { workspace, arguments, record: Record::open(workspace)?, tests: OnceLock::new() };
-    jobs.retain(|job| !(arguments.all && run.record.has_passed(job.stage.name)));
+    let record = Record::open(&workspace.root, &Vec::from_iter(jobs.iter().map(|job| job.stage)))?;
+    let run = Run { workspace, arguments, record, tests: OnceLock::new() };
+    jobs.retain(|job| !(arguments.resumes() && run.record.has_passed(job.stage.name)));
     let jobs = run.with_tools(jobs)?;
 
     let foreground: Vec<&Job> = jobs.iter().filter(|job| !job.stage.background).collect();
@@ -80,10 +81,11 @@ pub(super) fn jobs(workspace: &Workspace, mut jobs: Vec<Job>, arguments: &TestAr
         results.into_iter().collect::<Result<Vec<(&str, Entry)>>>()
     })?;
 
-    if !arguments.all {
+    if !arguments.resumes() {
         println!();
-        for (stage, Entry { outcome, seconds, note, .. }) in &results {
-            println!("{stage:<14}{:<9}{seconds:>6} s  {note}", format!("{outcome:?}").to_lowercase());
+        for (stage, Entry { outcome, seconds, cpu_seconds, note, .. }) in &results {
+            let outcome = format!("{outcome:?}").to_lowercase();
+            println!("{stage:<14}{outcome:<9}{seconds:>6} s{cpu_seconds:>6} s of CPU  {note}");
         }
         let failed = results.iter().filter(|(_, entry)| entry.outcome == Outcome::Failed);
         let failed: Vec<&str> = failed.map(|(stage, _)| *stage).collect();
@@ -98,7 +100,7 @@ impl Run<'_> {
         require_programs(&[("chrt", "util-linux")])?;
         let mut missing: BTreeMap<Need, String> = BTreeMap::new();
         for need in BTreeSet::from_iter(jobs.iter().flat_map(|job| job.stage.needs.iter().copied())) {
-            if need == Need::Tests && !missing.is_empty() && !self.arguments.all {
+            if need == Need::Tests && !missing.is_empty() && !self.arguments.resumes() {
                 break;
             }
             if let Err(error) = need.provide(self.workspace) {
@@ -106,7 +108,7 @@ impl Run<'_> {
                 missing.insert(need, format!("{error:#}"));
             }
         }
-        ensure!(missing.is_empty() || self.arguments.all, "install the tools above; nothing was built");
+        ensure!(missing.is_empty() || self.arguments.resumes(), "install the tools above; nothing was built");
         let mut ready = Vec::new();
         for job in jobs {
             let Some(note) = job.stage.needs.iter().find_map(|need| missing.get(need)).cloned() else {
@@ -132,7 +134,7 @@ impl Run<'_> {
     fn job(&self, job: &Job, in_background: bool) -> Result<(&'static str, Entry)> {
         let name = job.stage.name;
         if job.is_whole {
-            self.record.begin(name, self.arguments.all)?;
+            self.record.begin(name, self.arguments.resumes())?;
         }
         let built = job.stage.needs.contains(&Need::Tests).then(|| self.tests());
         let entry = match built {
