@@ -18,7 +18,7 @@ use self::script::script;
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
-const PAGES: [&str; 15] = [
+const PAGES: [&str; 14] = [
     "plugins/templates/incredible-squaring/rust/README.md",
     "plugins/templates/squares/README.md",
     "plugins/templates/incredible-squaring/typescript/README.md",
@@ -28,7 +28,6 @@ const PAGES: [&str; 15] = [
     "plugins/templates/weather/README.md",
     "plugins/templates/scores/README.md",
     "plugins/templates/paid/README.md",
-    "plugins/templates/mailbox/README.md",
     "plugins/templates/keeper/README.md",
     "plugins/points/README.md",
     "docs/teams/write-a-plugin.md",

@@ -22,8 +22,8 @@ use crate::stages::run::Skipped;
 use crate::suite::{Group, Options, Suite};
 
 /// Plugins whose components are frozen.
-const PLUGINS: [&str; 6] =
-    ["incredible-squaring", "mailbox-avs", "median-weather", "message-attestor", "onchain-squares", "shared-scores"];
+const PLUGINS: [&str; 5] =
+    ["incredible-squaring", "median-weather", "message-attestor", "onchain-squares", "shared-scores"];
 
 /// Programs that were written for a release, and their folders in `sources`. They are targets of the packages that they come from.
 const SOURCES: [(&str, &str); 8] = [

@@ -360,13 +360,11 @@ pub fn observing(folder: &Path) {
 }
 
 #[test]
-fn the_templates_for_existing_contracts_pass_their_recorded_tasks() {
+fn the_template_keeper_passes_its_recorded_tasks() {
     let workspace = tempfile::tempdir().unwrap();
-    for (name, component) in [("mailbox", "mailbox-avs.wasm"), ("keeper", "contract-keeper.wasm")] {
-        plugin(workspace.path(), &["new", name, "--lang", "rust", "--template", name]).success();
-        std::fs::copy(components().join(component), workspace.path().join(name).join("plugin.wasm")).unwrap();
-        plugin(workspace.path(), &["test", name]).success();
-    }
+    plugin(workspace.path(), &["new", "keeper", "--lang", "rust", "--template", "keeper"]).success();
+    std::fs::copy(components().join("contract-keeper.wasm"), workspace.path().join("keeper/plugin.wasm")).unwrap();
+    plugin(workspace.path(), &["test", "keeper"]).success();
 }
 
 #[test]

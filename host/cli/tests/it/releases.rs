@@ -283,7 +283,7 @@ fn a_plugin_gives_the_same_answers_for_the_same_fuel(release: Release) {
 }
 
 /// Folder, language and template of each new project.
-const PROJECTS: [(&str, &str, &str); 17] = [
+const PROJECTS: [(&str, &str, &str); 16] = [
     ("go", "go", "plain"),
     ("go-onchain-observe", "go", "onchain,observe"),
     ("go-state", "go", "state"),
@@ -295,7 +295,6 @@ const PROJECTS: [(&str, &str, &str); 17] = [
     ("python-state", "python", "state"),
     ("rust", "rust", "plain"),
     ("rust-keeper", "rust", "keeper"),
-    ("rust-mailbox", "rust", "mailbox"),
     ("rust-observe", "rust", "observe"),
     ("rust-onchain", "rust", "onchain"),
     ("rust-onchain-observe", "rust", "onchain,observe"),

@@ -200,13 +200,11 @@ pub enum AuthorError {
          `--template onchain,observe`, and let the contract inherit `Fees`, as docs/teams/fees.md shows"
     )]
     PaidWithOthers,
-    /// `eigenshift plugin new` was given the template `mailbox` or `keeper` with another language than Rust, another template, or
-    /// `--contract`.
+    /// `eigenshift plugin new` was given the template `keeper` with another language than Rust, another template, or `--contract`.
     #[error(
-        "the templates `mailbox` and `keeper` exist only in Rust, and cannot be combined: give `--lang rust`, one template, \
-         and no --contract"
+        "the template `keeper` exists only in Rust, and cannot be combined: give `--lang rust`, one template, and no --contract"
     )]
-    AdapterWithOthers,
+    KeeperWithOthers,
     /// `eigenshift plugin test` was given more plugins than it can compare.
     #[error("there are {count} plugins: give at most {max}")]
     TooManyPlugins { count: usize, max: usize },
@@ -275,7 +273,7 @@ impl AuthorError {
             Self::Versions(_) => "versions-differ",
             Self::PlainWithOthers
             | Self::PaidWithOthers
-            | Self::AdapterWithOthers
+            | Self::KeeperWithOthers
             | Self::TooManyPlugins { .. }
             | Self::RecordNeedsOnePlugin
             | Self::MapNeedsTasks

@@ -141,9 +141,9 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
     let templates: &[Template] = if args.template.is_empty() { &[Template::Plain] } else { &args.template };
     let is_rust = args.lang == Language::Rust;
-    let is_adapter = templates.iter().any(|template| template.is_adapter());
-    if is_adapter && (!is_rust || args.contract.is_some() || Recipe::of(templates).is_none()) {
-        return Err(AuthorError::AdapterWithOthers);
+    let is_keeper = templates.contains(&Template::Keeper);
+    if is_keeper && (!is_rust || args.contract.is_some() || Recipe::of(templates).is_none()) {
+        return Err(AuthorError::KeeperWithOthers);
     }
     let recipe = Recipe::of(templates).filter(|recipe| args.contract.is_none() || !recipe.has(Template::State));
     let is_paid = templates.contains(&Template::Paid);
@@ -182,7 +182,8 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     }
     println!("  eigenshift plugin build   # build plugin.wasm");
     println!("  eigenshift plugin test    # run the recorded tasks in tasks.toml");
-    if is_adapter {
+    // It serves contracts that others have deployed.
+    if is_keeper {
         return Ok(());
     }
     // The service of the template `observe` exists only in tasks.toml.
@@ -270,14 +271,12 @@ mod tests {
     }
 
     #[test]
-    fn an_adapter_in_another_language_or_in_a_combination_is_refused_with_the_fix() {
+    fn a_keeper_in_another_language_or_in_a_combination_is_refused_with_the_fix() {
         let temp = tempfile::tempdir().unwrap();
         for (language, options) in [
-            ("go", "--template mailbox"),
             ("js", "--template keeper"),
-            ("rust", "--template mailbox,keeper"),
             ("rust", "--template paid,keeper"),
-            ("rust", "--template mailbox --contract X.json"),
+            ("rust", "--template keeper --contract X.json"),
         ] {
             let error = create_in(language, &temp.path().join("project"), options).unwrap_err();
             assert!(error.code() == "usage" && error.to_string().contains("--lang rust"), "{options}: {error}");

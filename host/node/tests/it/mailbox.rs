@@ -1,4 +1,4 @@
-//! The template `mailbox` answers EigenLayer's own `TaskMailbox`.
+//! A plugin from the template `mailbox` of release 0.6 answers EigenLayer's own `TaskMailbox`.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, shared_plugins, wait, within, within_long};
-use eigenshift_testing::sandbox::shipped;
+use eigenshift_testing::releases::V0_6;
 use eigenshift_testing::setup::task_mailbox;
-use eigenshift_types::{Address, B256, Bytes, Outcome, RegistryKind, TableRegistry};
+use eigenshift_types::{Address, B256, Bundle, Bytes, Outcome, RegistryKind, TableRegistry};
 
 use crate::eigenlayer::register;
 
@@ -172,7 +172,10 @@ async fn results_are_accepted_across_a_failover(kind: RegistryKind) {
     cluster.service.service_manager = address;
     cluster.plugins = shared_plugins(&env);
     let grants = Grants { config: [("avs".to_owned(), set.avs.to_string())].into(), ..Grants::all() };
-    let logic = || Logic::plugin(shipped("mailbox-avs"), grants.clone());
+    let folder = V0_6.frozen().join("plugins/mailbox-avs");
+    let manifest = std::fs::read_to_string(folder.join("avs.toml")).unwrap();
+    let bundle = Bundle::new(std::fs::read(folder.join("plugin.wasm")).unwrap(), manifest);
+    let logic = || Logic::plugin(bundle.clone(), grants.clone());
     // The first node alone has too little stake, so this task expires before it can be certified.
     cluster.run(0, logic()).await;
     cluster.leader().await;

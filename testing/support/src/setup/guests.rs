@@ -98,13 +98,6 @@ const GUESTS: &[Guest] = &[
     },
     Guest { name: "incredible-squaring", imports: &["log"], unused: &[], exports: &["task-lifecycle"], leftover: None },
     Guest {
-        name: "mailbox-avs",
-        imports: &["chain", "config", "log"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission"],
-        leftover: None,
-    },
-    Guest {
         name: "median-weather",
         imports: &["http", "log"],
         unused: &[],

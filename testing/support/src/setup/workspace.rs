@@ -69,7 +69,6 @@ impl Workspace {
         let folder = match name {
             "contract-keeper" => "templates/keeper".to_owned(),
             "flights" => "flights".to_owned(),
-            "mailbox-avs" => "templates/mailbox".to_owned(),
             "onchain-weather" => "templates/weather".to_owned(),
             "shared-scores" => "templates/scores".to_owned(),
             "squares-avs" => "templates/squares".to_owned(),

@@ -44,8 +44,6 @@ pub enum Template {
     Observe,
     /// A map that operators share from task to task, and a contract that keeps its Merkle root.
     State,
-    /// Only in Rust: answers the tasks of EigenLayer's `TaskMailbox`.
-    Mailbox,
     /// Only in Rust: runs contracts that have `checkUpkeep` and `performUpkeep`.
     Keeper,
 }
@@ -73,7 +71,7 @@ macro_rules! repository_file {
     };
 }
 
-static RECIPES: [Recipe; 8] = [
+static RECIPES: [Recipe; 7] = [
     Recipe {
         templates: &[Template::Plain],
         folder: "incredible-squaring",
@@ -123,14 +121,6 @@ static RECIPES: [Recipe; 8] = [
         summary: "a contract that charges for squares, and the plugin that answers",
     },
     Recipe {
-        templates: &[Template::Mailbox],
-        folder: "mailbox",
-        overlay: None,
-        plugin: "mailbox-avs",
-        rust_type: None,
-        summary: "a plugin that answers the tasks of EigenLayer's TaskMailbox",
-    },
-    Recipe {
         templates: &[Template::Keeper],
         folder: "keeper",
         overlay: None,
@@ -139,14 +129,6 @@ static RECIPES: [Recipe; 8] = [
         summary: "a plugin that performs the upkeep of contracts",
     },
 ];
-
-impl Template {
-    /// Whether the plugin serves contracts that others have deployed. Such a template exists only in Rust, combines with nothing, and
-    /// does not run in `eigenshift dev`.
-    pub const fn is_adapter(self) -> bool {
-        matches!(self, Self::Mailbox | Self::Keeper)
-    }
-}
 
 impl Recipe {
     /// Returns the recipe with exactly these templates, in any order. Only `onchain` and `observe` combine.

@@ -10,8 +10,7 @@ type Project = BTreeMap<String, String>;
 fn all(name: &str) -> Vec<(Language, &'static Recipe, Project)> {
     let mut all = Vec::new();
     for &language in Language::value_variants() {
-        let is_offered =
-            |recipe: &&Recipe| language == Language::Rust || !recipe.templates.iter().any(|own| own.is_adapter());
+        let is_offered = |recipe: &&Recipe| language == Language::Rust || !recipe.has(Template::Keeper);
         for recipe in RECIPES.iter().filter(is_offered) {
             all.push((language, recipe, project(language, recipe, name, Ruint::Fixed).into_iter().collect()));
         }
