@@ -45,6 +45,8 @@ pub enum FrameError {
 pub struct EncodeError(#[from] rmp_serde::encode::Error);
 
 const HEADER_BYTES: usize = 5;
+/// How deeply arrays and maps may nest. The library's default of 1,024 can overflow a thread's stack.
+const MAX_DEPTH: usize = 64;
 
 /// Encodes a value as MessagePack with field names. Equal values give equal bytes. Use this for types that users define.
 ///
@@ -104,7 +106,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> Res
     if crc32fast::hash(content) != u32::from_be_bytes(checksum) {
         return Err(FrameError::Checksum);
     }
-    Ok(rmp_serde::from_slice(content)?)
+    from_canonical(content)
 }
 
 /// Decodes the output of [`canonical`].
@@ -112,5 +114,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> Res
 /// # Errors
 /// [`FrameError::Content`] if the bytes do not encode a `T`.
 pub fn from_canonical<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FrameError> {
-    Ok(rmp_serde::from_slice(bytes)?)
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+    deserializer.set_max_depth(MAX_DEPTH);
+    Ok(T::deserialize(&mut deserializer)?)
 }
