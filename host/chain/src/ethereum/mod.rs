@@ -6,6 +6,7 @@
 pub mod anvil;
 mod audit;
 mod blocks;
+mod calls;
 mod convert;
 mod failover;
 mod gas;
@@ -50,6 +51,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use self::audit::{CONCURRENT_BLOCKS, Findings};
 use self::blocks::{HeaderKey, fetch_head};
+use self::calls::Call;
 use self::convert::{RpcReceipt, request_error, simulation_error};
 use self::headers::HeaderCache;
 use self::merge::Merged;
@@ -76,9 +78,6 @@ use eigenshift_types::{BlockRef, EventLog};
 
 /// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
 pub(crate) const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
-
-/// Delays before retrying a call that the endpoint rejected although it knows the block.
-const CALL_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
 /// No server lags this far. If it rejects a call at an older block, a retry does not help.
 const MAX_SERVER_LAG: Tolerance = Tolerance::new(MAX_SERVER_LAG_BLOCKS, Duration::from_secs(60));
@@ -148,17 +147,6 @@ pub struct EthereumChain {
 }
 
 eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, receipt_reads, max_fee_per_gas, is_plugin, demands);
-
-/// A call at a block.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Call {
-    at: B256,
-    to: Address,
-    data: Bytes,
-    /// Overrides the code at `to`.
-    code: Option<Bytes>,
-    gas: Option<u64>,
-}
 
 struct Connection {
     /// The transport for the node's own requests, as opposed to those of plugins.
@@ -371,40 +359,6 @@ impl EthereumChain {
         match reply.map_err(request_error)? {
             Some(reply) => Ok(convert::receipt(tx, reply)?.inspect(|mined| self.connection.note_block(mined.block))),
             None => Ok(None),
-        }
-    }
-
-    async fn merged_call(&self, call: Call) -> Result<Bytes, Error> {
-        let chain = self.clone();
-        let key = call.clone();
-        let read = async move { chain.fetch_call(call).await }.boxed();
-        self.merge(&self.connection.calls, key, Duration::ZERO, read).await
-    }
-
-    async fn fetch_call(&self, Call { at, to, data, code, gas }: Call) -> Result<Bytes, Error> {
-        let account = code.map(|code| (to, AccountOverride { code: Some(code), ..AccountOverride::default() }));
-        let changes = StateOverride::from_iter(account);
-        let request = RpcRequest { gas, ..rpc_request(&TransactionRequest::call(to, data)) };
-        let checked = gas.map(|gas| RootProvider::new(RpcClient::new(self.transport.with_gas(gas), false)));
-        let provider = checked.as_ref().unwrap_or(&self.provider);
-        // `requireCanonical` of EIP-1898: the endpoint must refuse a read at an orphaned block.
-        let mut delays = CALL_RETRY_DELAYS.into_iter();
-        loop {
-            let call = provider.call(request.clone()).block(BlockId::hash_canonical(at));
-            let call = if changes.is_empty() { call } else { call.overrides(changes.clone()) };
-            let error = match call.await {
-                Ok(output) => return Ok(output),
-                Err(error) => self.unknown_block_or(simulation_error(error), at).await,
-            };
-            let oldest_retried = self.connection.height().saturating_sub(MAX_SERVER_LAG.blocks(self.pace()));
-            if self.connection.headers.find(at).is_some_and(|header| header.block.number < oldest_retried) {
-                return Err(error);
-            }
-            match delays.next() {
-                // One of the servers behind a load balancer may lack the block.
-                Some(delay) if matches!(error, Error::Refused { .. }) => self.connection.clock.sleep(delay).await,
-                _ => return Err(error),
-            }
         }
     }
 
