@@ -33,7 +33,7 @@ pub const EVERYTHING: &[Input] = &[Input::Product, Input::Tests, Input::Simulato
 const HARNESS: [&str; 7] =
     [".cargo", "Cargo.lock", "Cargo.toml", "host/build", "rust-toolchain.toml", "testing", "xtask"];
 /// The program embeds every file in these folders.
-const EMBEDDED: [&str; 4] = ["docs/reference/openapi", "host/devkit/src", "plugins/templates", "sdk-guest"];
+const EMBEDDED: [&str; 5] = ["docs/reference/openapi", "host/devkit/src", "plugins/templates", "sdk-guest", "wit/deps"];
 
 fn kind(file: &Path) -> Input {
     let is_in = |folders: &[&str]| folders.iter().any(|folder| file.starts_with(folder));
