@@ -3,6 +3,7 @@
 //! The operator asks any member for a challenge, signs it together with its node's details, and sends the message back. The member verifies
 //! the message; the leader verifies it again and commits it. See `docs/internals/protocol.md`, "Membership".
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -473,7 +474,7 @@ pub(super) async fn probe(env: &Env, http: &HttpClient, raft_url: &str, http_url
         None => return Err(unreachable(raft_url, &"timed out")),
     }
     // Not `/readyz`, which makes the node poll the members of all its AVSs.
-    match http.get::<IgnoredAny>(http_url, "/eigen/node", PROBE_TIMEOUT).await {
+    match http.get::<BTreeMap<String, IgnoredAny>>(http_url, "/eigen/node", PROBE_TIMEOUT).await {
         Ok(_) | Err(PostError::Refused { .. }) => Ok(()),
         Err(error) => Err(unreachable(http_url, &error)),
     }

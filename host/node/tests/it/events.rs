@@ -69,12 +69,8 @@ pub async fn mine(cluster: &Cluster, blocks: u64) {
 async fn a_new_cluster_also_reads_the_recent_blocks_after_the_last_event() {
     // The two newest blocks are not final.
     for later_blocks in [1, 2] {
-        let (alone, [contract, _]) = prepare_listening(Plan::of(1)).await;
-        let chain = alone.cluster.embedded.clone().unwrap();
-        chain.set_block_interval(Duration::from_secs(3600)).unwrap();
-        chain.set_automine(false).await.unwrap();
+        let (alone, [contract, _]) = prepare_listening(Plan { block: Duration::from_secs(3600), ..Plan::of(1) }).await;
         emit(&alone.cluster, &[contract]).await;
-        mine(&alone.cluster, 1).await;
         let event_block = alone.cluster.chain.head().await.unwrap().block.number;
         mine(&alone.cluster, later_blocks).await;
         let Alone { cluster, .. } = alone.start().await;

@@ -61,19 +61,22 @@ impl Callbacks for Slow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checking_a_certificate_starts_no_second_long_call() {
-    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(2) }).await;
-    let logics = [0, 1].map(|_| Arc::new(Slow { probe: Probe::new(false), rejections: AtomicU32::new(0) }));
+    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(4) }).await;
+    let logics = [0; 4].map(|_| Arc::new(Slow { probe: Probe::new(false), rejections: AtomicU32::new(0) }));
     for (number, logic) in logics.iter().enumerate() {
+        logic.probe.hold_answers();
         cluster.run(number, Logic::Native(logic.clone())).await;
     }
-    cluster.wait_voters(2).await;
-    let follower = &logics[1 - cluster.leader().await];
+    cluster.wait_voters(4).await;
+    let (late, others) = logics.split_last().unwrap();
     let task = cluster.request("slow", [7]).await;
+    late.probe.wait_calls(1).await;
+    for logic in others {
+        logic.probe.release_answers();
+    }
     assert_eq!(cluster.ended(task).await.1, Outcome::Done);
-    until("the certificate's payload and the node's own are checked", || {
-        follower.rejections.load(Ordering::SeqCst) >= 2
-    })
-    .await;
-    assert_eq!(follower.probe.calls(), 1);
+    until("the late operator checks the certificate", || late.rejections.load(Ordering::SeqCst) > 0).await;
+    cluster.blocks(2).await;
+    assert_eq!(late.probe.calls(), 1);
     cluster.end().await;
 }

@@ -102,10 +102,10 @@ async fn an_unlock_is_refused_for_the_active_bundle_and_where_no_open_question_n
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_preview_of_an_unlock_obeys_the_delay_that_the_plugin_has_requested() {
-    // A certificate needs the second operator too, which never runs.
-    let (Alone { cluster, probe, .. }, [contract, _]) = listening(Plan { enrolled: 2, ..with_deadline() }).await;
-    emit(&cluster, &[contract]).await;
-    let handle = cluster.handle(0);
+    let cluster = Cluster::start(Plan { settings: with_deadline().settings, ..Plan::of(2) }).await;
+    cluster.operators[1].probe.hold_answers();
+    cluster.request("open", []).await;
+    let (handle, probe) = (cluster.handle(0), &cluster.operators[0].probe);
     let scope = UnlockScope::From(handle.read(|state| state.bundle));
     let preview = || handle.unlock(Unlock { scope, accept_two_answers: false });
     let signed = async {

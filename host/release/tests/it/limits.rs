@@ -100,7 +100,7 @@ async fn a_deeply_nested_reply_of_a_web_server_is_refused() {
         // A custom section, whose length has three bytes in LEB128.
         let [low, middle, high] = [0, 7, 14].map(|shift| u8::try_from(content.len() >> shift & 0x7f).unwrap());
         server.put("/file", [COMPONENT, &[0, low | 0x80, middle | 0x80, high], content.as_bytes()].concat());
-        assert_fails(client.pull(&file).await, "release-invalid", "corrupt");
+        assert_fails(client.pull(&file).await, "no-release", "corrupt");
     }
 }
 
