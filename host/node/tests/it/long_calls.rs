@@ -59,24 +59,35 @@ impl Callbacks for Slow {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn checking_a_certificate_starts_no_second_long_call() {
+/// Three operators certify a task. The fourth, which `hinder` keeps from responding, then checks the certificate.
+async fn check_without_a_response(hinder: fn(&Probe)) {
     let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(4) }).await;
     let logics = [0; 4].map(|_| Arc::new(Slow { probe: Probe::new(false), rejections: AtomicU32::new(0) }));
+    let (late, others) = logics.split_last().unwrap();
+    hinder(&late.probe);
+    others.iter().for_each(|logic| logic.probe.hold_answers());
     for (number, logic) in logics.iter().enumerate() {
-        logic.probe.hold_answers();
         cluster.run(number, Logic::Native(logic.clone())).await;
     }
     cluster.wait_voters(4).await;
-    let (late, others) = logics.split_last().unwrap();
     let task = cluster.request("slow", [7]).await;
     late.probe.wait_calls(1).await;
-    for logic in others {
-        logic.probe.release_answers();
-    }
+    cluster.blocks(2).await;
+    others.iter().for_each(|logic| logic.probe.release_answers());
     assert_eq!(cluster.ended(task).await.1, Outcome::Done);
     until("the late operator checks the certificate", || late.rejections.load(Ordering::SeqCst) > 0).await;
-    cluster.blocks(2).await;
+    cluster.blocks(4).await;
     assert_eq!(late.probe.calls(), 1);
+    cluster.handle(0).read(|state| assert!(state.complaints.is_empty(), "{:?}", state.complaints));
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checking_a_certificate_starts_no_second_long_call() {
+    check_without_a_response(Probe::hold_answers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_without_a_payload_of_its_own_does_not_dispute_a_certificate() {
+    check_without_a_response(|probe| probe.fail_tasks(Some(CallError::NotApplicable("no licence".to_owned())))).await;
 }

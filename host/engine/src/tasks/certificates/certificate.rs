@@ -32,7 +32,8 @@ pub(crate) async fn certificate_fault(
     Ok(fault(spec, ctx.signing_domain(spec), certificate, &derived))
 }
 
-/// A payload of this node's plugin for the task. Starts no long call, which may cost money. Fails while the task's own one is running.
+/// A payload of this node's plugin for the task. Starts no long call, which may cost money, and so fails for a slow bundle unless this
+/// operator has responded.
 async fn own_payload(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -51,7 +52,8 @@ async fn own_payload(
     let signed = stored.filter(|stored| stored.bundle() == Some(spec.bundle_digest));
     match signed.and_then(|stored| stored.responses.into_iter().next()) {
         None if call.is_some_and(|call| matches!(call.stage, Stage::Queued | Stage::Running)) => Err(CallError::Busy),
-        own => Ok(own.map(|own| own.payload)),
+        None => Err(CallError::NotApplicable("this operator has no response to compare with".to_owned())),
+        Some(own) => Ok(Some(own.payload)),
     }
 }
 

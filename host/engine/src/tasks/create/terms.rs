@@ -14,7 +14,7 @@ use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
-use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
+use eigenshift_types::logic::{Blame, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
 use super::TaskCreator;
@@ -255,8 +255,8 @@ async fn derives_certificates(
     for certificate in old.certificates.values() {
         match certificate_fault(ctx, active, &old.trigger, &spec, certificate).await {
             Ok(None) => {}
-            // A stack overflow would recur at each retry.
-            Err(error) if !error.is_stack_overflow() => return Err(call_failed(error)),
+            // Any other error would recur at each retry.
+            Err(error) if error.blame() == Blame::Node => return Err(call_failed(error)),
             _ => return Ok(false),
         }
     }
