@@ -47,7 +47,7 @@ const KEY_FILES: [(&str, &str); 5] = [
 ];
 
 /// The tests that run a release's programs to write frozen files, each with the file that it writes last.
-const WRITERS: [(&str, &str); 16] = [
+const WRITERS: [(&str, &str); 17] = [
     ("leaves_a_log_and_the_answers_to_it", "ledger.tar.gz"),
     ("leaves_a_pending_batch", "pending-batch.tar.gz"),
     ("leaves_a_shared_map", "shared-map.tar.gz"),
@@ -63,6 +63,7 @@ const WRITERS: [(&str, &str); 16] = [
     ("leaves_the_http_answers", "answers.txt"),
     ("leaves_the_messages_between_nodes", "messages.gz"),
     ("leaves_the_results_of_its_plugins", "plugins/shared-scores/tested.txt"),
+    ("leaves_three_members", "three-members.tar.gz"),
     ("leaves_waiting_questions", "waiting-questions.tar.gz"),
 ];
 

@@ -10,6 +10,7 @@ mod oracle;
 mod questions;
 mod shared_map;
 mod shipping;
+mod three_members;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,7 +42,7 @@ fn run(command: &mut Command) {
 /// Packs files of a folder. A plugin's machine code belongs to the processor, and is made again.
 fn pack(folder: &Path, files: &[&str], archive: &Path) {
     let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--exclude=data/plugins", "-I", "gzip -9", "-C"]).arg(folder);
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--exclude=data*/plugins", "-I", "gzip -9", "-C"]).arg(folder);
     // `cargo xtask freeze` takes an existing archive as complete.
     let partial = archive.with_extension("tmp");
     run(tar.arg("-cf").arg(&partial).args(files));

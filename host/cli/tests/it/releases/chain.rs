@@ -95,9 +95,19 @@ impl Chain {
         self.rpc("anvil_loadState", json!([std::fs::read_to_string(file).unwrap()]));
     }
 
+    /// Loads a chain, and continues its clock where it stopped: deadlines count in the chain's time.
+    pub fn resume(&self, file: &Path) {
+        self.load(file);
+        self.rpc("evm_setTime", json!([self.time()]));
+    }
+
     /// Deploys an artifact of this repository, whose constructor takes only addresses and zeros.
     pub fn deploy(&self, artifact: &str, arguments: &[Address]) -> Address {
-        let mut code = init_code(&std::fs::read_to_string(root().join(artifact)).unwrap()).unwrap().to_vec();
+        self.create(&init_code(&std::fs::read_to_string(root().join(artifact)).unwrap()).unwrap(), arguments)
+    }
+
+    pub fn create(&self, code: &[u8], arguments: &[Address]) -> Address {
+        let mut code = code.to_vec();
         code.extend(arguments.iter().flat_map(|address| address.into_word().0));
         self.transact(None, &code)["contractAddress"].as_str().unwrap().parse().unwrap()
     }

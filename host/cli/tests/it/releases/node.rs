@@ -1,4 +1,4 @@
-//! The only node of a cluster, with the program of any release.
+//! A member of a cluster, with the program of any release.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,10 @@ pub struct Member {
 impl Member {
     /// Keeps any data that `folder` has. The caller writes the configuration.
     pub fn new(program: &Path, folder: &Path, avs: &'static str) -> Self {
-        let node = Node::new(program, folder);
+        Self::on(Node::new(program, folder), avs)
+    }
+
+    pub fn on(node: Node, avs: &'static str) -> Self {
         private_folder(&node.data);
         std::os::unix::fs::symlink(compiled(), node.data.join("plugins")).unwrap();
         Self { node, avs }
