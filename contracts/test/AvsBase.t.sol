@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../Batches.sol";
+import {Batches} from "../avs/Batches.sol";
 import {AvsBase, AvsTest, TestChecker} from "../testing/AvsTest.sol";
 import {CustomService, Proxy, Reentrant, Service, vm} from "./Fixtures.sol";
 

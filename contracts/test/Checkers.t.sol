@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {EcdsaStakeChecker, IECDSAStakeRegistry as IStakes} from "../EcdsaStakeChecker.sol";
-import {EcdsaTableChecker, IECDSACertificateVerifier as IEcdsa} from "../EcdsaTableChecker.sol";
-import {IBLSSignatureChecker as IBls, IOperatorStatus, MiddlewareChecker} from "../MiddlewareChecker.sol";
+import {EcdsaStakeChecker, IECDSAStakeRegistry as IStakes} from "../checkers/EcdsaStakeChecker.sol";
+import {EcdsaTableChecker, IECDSACertificateVerifier as IEcdsa} from "../checkers/EcdsaTableChecker.sol";
+import {IBLSSignatureChecker as IBls, IOperatorStatus, MiddlewareChecker} from "../checkers/MiddlewareChecker.sol";
 import {
     IBN254CertificateVerifier as IBn254,
     ICertificateChecker,
     TableChecker,
     TableHistory
-} from "../TableChecker.sol";
+} from "../checkers/TableChecker.sol";
 import {AvsBase, AvsTest} from "../testing/AvsTest.sol";
 import {Service, vm} from "./Fixtures.sol";
 

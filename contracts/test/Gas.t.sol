@@ -4,7 +4,7 @@ pragma solidity ^0.8.28;
 import {Squares as Plain} from "../../plugins/onchain-squares/contracts/Squares.sol";
 import {Scores} from "../../plugins/templates/scores/rust/contracts/Scores.sol";
 import {Squares} from "../../plugins/templates/squares/rust/contracts/Squares.sol";
-import {BN254, OperatorRegistry} from "../OperatorRegistry.sol";
+import {BN254, OperatorRegistry} from "../registries/OperatorRegistry.sol";
 import {AvsBase, AvsTest} from "../testing/AvsTest.sol";
 import {vm} from "./Fixtures.sol";
 

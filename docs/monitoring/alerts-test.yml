@@ -295,19 +295,19 @@ tests:
           - exp_labels: {avs: "x", reason: "rejected"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: rejected"
-              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "deadline"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: deadline"
-              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "abandoned"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: abandoned"
-              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "overflow"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: overflow"
-              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
   - interval: 1m
     input_series:
       - series: 'eigenshift_plugin_channel_up{avs="x",instance="a"}'

@@ -53,7 +53,7 @@ groups:
         expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow|answer-lost|expired"}[15m])) > 0
         annotations:
           summary: "Questions of {{ $labels.avs }} were closed without an answer: {{ $labels.reason }}"
-          description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+          description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
       - alert: EigenShiftQuestionsNeedYou
         expr: eigenshift_questions_stuck{party="this-operator"} > 0
         for: 5m

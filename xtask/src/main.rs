@@ -119,7 +119,7 @@ enum Command {
         #[arg(num_args = ..=2)]
         arguments: Vec<String>,
     },
-    /// Build, test and run the projects that each release has created
+    /// Build, test and run the projects that the previous release has created
     Projects,
     /// Install the program from this clone's last commit, and run its demo in an empty folder
     Installed,

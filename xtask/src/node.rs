@@ -43,7 +43,7 @@ pub fn bench(workspace: &Workspace) -> Result<()> {
     workspace::remove_folder(&folder)?;
     fs::create_dir_all(&folder)?;
     let chain = ChainNode::start(Anvil::MAINNET_FINALITY, free_port(), &folder);
-    example::deploy(&program, "devnet", chain.url());
+    example::deploy(&program, chain.url());
     chain.set_mining(Mining::EverySecond);
 
     let mut node = Node::new(&program, &folder);

@@ -2,7 +2,7 @@
 pragma solidity ^0.8.27;
 
 import {AggregatorV3Interface} from "./AggregatorV3Interface.sol";
-import {Owned} from "../../../contracts/Owned.sol";
+import {Owned} from "../../../contracts/access/Owned.sol";
 
 /// @title A price feed whose owner writes the prices
 /// @notice Replaces a Chainlink feed where there is none. In the demo, the owner writes recorded prices.

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../../../contracts/Batches.sol";
-import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
-import {NotesTables} from "../../../contracts/NotesTables.sol";
-import {Owned} from "../../../contracts/Owned.sol";
-import {Quorums} from "../../../contracts/Quorums.sol";
-import {Submitters} from "../../../contracts/Submitters.sol";
+import {Batches} from "../../../contracts/avs/Batches.sol";
+import {ICertificateChecker} from "../../../contracts/interfaces/ICertificateChecker.sol";
+import {NotesTables} from "../../../contracts/avs/NotesTables.sol";
+import {Owned} from "../../../contracts/access/Owned.sol";
+import {Quorums} from "../../../contracts/libraries/Quorums.sol";
+import {Submitters} from "../../../contracts/access/Submitters.sol";
 
 /// @title Service manager of the price oracle AVS
 /// @notice Stores tasks, which ask for the price of a feed, and their answers. Operators sign one response for each

@@ -24,15 +24,3 @@ pub enum QuestionName {
     Task(u32),
     Event(Vec<u64>),
 }
-
-// Names of earlier releases. These types now derive their own schemas.
-#[doc(hidden)]
-pub use {
-    eigenshift_aggregation::{ConflictingResponse, Evidence},
-    eigenshift_engine::answers::{Answer, SignedAnswer},
-    eigenshift_engine::avs::join::{Challenge, ChallengeRequest, Joined, MemberRecord},
-    eigenshift_engine::avs::{statement::ProvenJoin, succession::OpenAtLoss},
-    eigenshift_engine::status::schemas::{Address, BlockRef, Certificate, Service, Settings},
-    eigenshift_engine::{Ack, Triggered, settings::Proposal},
-    eigenshift_types::{Join, ResponseEnvelope, SignedJoin},
-};

@@ -1,4 +1,4 @@
-//! The interface of `contracts/Batches.sol`, with which many answers share one signature check.
+//! The interface of `contracts/avs/Batches.sol`, with which many answers share one signature check.
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolError, SolValue, sol};

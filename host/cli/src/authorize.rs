@@ -18,7 +18,7 @@ pub struct AuthorizeArgs {
     #[arg(long, value_name = "HEX")]
     signature: Option<String>,
     /// Write the join authorization of the bootstrap node.
-    #[arg(long, alias = "found", conflicts_with = "signature")]
+    #[arg(long, conflicts_with = "signature")]
     bootstrap: bool,
     #[command(flatten)]
     avs: AvsArgs,

@@ -60,7 +60,7 @@ pub struct AddArgs {
     #[command(flatten)]
     avs: NameArgs,
     /// Bootstrap the AVS's cluster, as `eigenshift run --bootstrap` does. Do this once, on one node.
-    #[arg(long, alias = "found")]
+    #[arg(long)]
     bootstrap: bool,
 }
 
@@ -132,7 +132,7 @@ async fn list(args: &ListArgs) -> Result<(), CliError> {
         println!("{}", serde_json::to_string_pretty(&entries).unwrap_or_default());
         return Ok(());
     }
-    // Scripts may expect a line to end with the phase. Nodes of earlier releases have no overview.
+    // Scripts may expect a line to end with the phase.
     let overview = if std::io::stdout().is_terminal() { overview::fetch(&admin).await.ok() } else { None };
     let rows = overview.map(|overview| overview.avss).unwrap_or_default();
     for entry in entries {

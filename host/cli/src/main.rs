@@ -30,6 +30,7 @@ mod questions;
 mod ready;
 mod recover;
 mod relay;
+mod removed;
 mod rpc;
 mod run;
 mod settings;
@@ -70,7 +71,6 @@ enum Command {
     /// Run a demo in which a cluster of operators publishes prices on chain. Everything runs in this process.
     Demo(demo::DemoArgs),
     /// Set up a running development chain (anvil) for the example configurations: deploy the price oracle's contracts.
-    #[command(alias = "develop")]
     Devnet(demo::DevelopArgs),
     /// Run your plugin with three operators in this process, and reload the plugin after each build.
     Dev(dev::DevArgs),
@@ -258,7 +258,7 @@ fn main() -> ExitCode {
 }
 
 async fn command() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::try_parse().unwrap_or_else(|error| removed::explain(error).exit());
     eigenshift_service::logs::redirect_warnings(logs::warn);
     let is_service = matches!(cli.command, Command::Run(_) | Command::Relay { command: relay::RelayCommand::Run(_) });
     // Their errors can quote a member, or a contract that a descriptor names.

@@ -1,8 +1,7 @@
 //! `eigenshift task questions`, `explain`, `retry`, `abandon` and `unlock`. A *question* is a contract event that the
 //! plugin turns into a task. The cluster retries a question until the question is closed.
 //!
-//! - `list` and `explain` need no token. `source` asks the nodes, `agreement` chooses among their replies, and `legacy`
-//!   asks those of release 0.3.
+//! - `list` and `explain` need no token. `source` asks the nodes, and `agreement` chooses among their replies.
 //! - `summary`, `story` and `json` format the replies, and `replay` builds the command that reproduces a failure.
 //! - `entry` is `eigenshift state`, and `map` downloads the shared map for it.
 
@@ -11,7 +10,6 @@ pub mod entry;
 mod error;
 mod explain;
 mod json;
-mod legacy;
 mod list;
 mod map;
 mod name;

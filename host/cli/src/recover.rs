@@ -15,7 +15,7 @@ use crate::client::AvsArgs;
 #[command(group = ArgGroup::new("role").required(true))]
 pub struct RecoverArgs {
     /// Bootstrap the successor cluster. Do this on one surviving member: the one with the highest applied log index.
-    #[arg(long, alias = "found", group = "role")]
+    #[arg(long, group = "role")]
     bootstrap: bool,
     /// Join the successor cluster through the member whose public HTTP API is at this URL.
     #[arg(long, value_name = "URL", group = "role")]

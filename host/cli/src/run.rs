@@ -33,7 +33,7 @@ pub struct RunArgs {
     pub config: PathBuf,
     /// Bootstrap this AVS's cluster with the settings in `[avs.cluster]`. Do this once, on one node. Omit the flag on all other
     /// starts, including that node's restarts.
-    #[arg(long, alias = "found", value_name = "ID")]
+    #[arg(long, value_name = "ID")]
     pub bootstrap: Vec<AvsId>,
     /// Show the findings of `doctor` once this AVS has joined its cluster. `avs join` ends with this.
     #[arg(long, value_name = "ID", hide = true)]

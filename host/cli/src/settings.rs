@@ -6,10 +6,8 @@ use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, mistyped_addresses};
 use eigenshift_engine::settings::{Proposal, SettingsError, deadline_key, keys, threshold_key};
 use eigenshift_engine::status::{AvsStatus, ProposedSettings};
-use eigenshift_ledger::settings::LEDGER_VERSIONS;
-use eigenshift_ledger::{Rules, Settings};
+use eigenshift_ledger::Settings;
 use eigenshift_service::config::{ClusterConfig, ClusterError, contradiction};
-use eigenshift_service::releases::{members_on_release_0_1, members_without_ledger_version};
 use eigenshift_types::B256;
 
 use crate::CliError;
@@ -92,21 +90,14 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             propose(&avs, |current| apply_changes(current, &changes)).await.map(drop)
         }
         SettingsCommand::Upgrade(avs) => {
-            let mut has_deadline = false;
-            let proposed = propose(&avs, |current| {
-                has_deadline = current.deadline_ms.is_some_and(|ms| ms > 0);
+            let next = |current: &Proposal| {
                 with_next_ledger_version(&current.settings).map(|next| Proposal::new(current.revision + 1, next))
-            })
-            .await?
-            .ledger_version;
-            describe_upgrade(proposed, has_deadline);
-            let newest = *LEDGER_VERSIONS.end();
-            if !Rules::of(proposed).is_newest() {
-                println!(
-                    "\nthe newest ledger version is {newest}: when the cluster has version {proposed}, run \
-                     `eigenshift cluster upgrade` again"
-                );
-            }
+            };
+            let version = propose(&avs, next).await?.ledger_version;
+            println!(
+                "\nThe other nodes approve this automatically if all running members support it. It cannot be undone: no node can then \
+                 return to a release without ledger version {version}."
+            );
             Ok(())
         }
         SettingsCommand::Approve { digest, avs } => {
@@ -129,44 +120,17 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
-fn describe_upgrade(version: u32, has_deadline: bool) {
-    println!(
-        "\nThe other nodes approve this automatically if all running members support it. It cannot be undone: no node can then \
-         return to a release without ledger version {version}."
-    );
-    let is_durable = Rules::of(version).has_durable_questions();
-    if is_durable && !Rules::of(version.saturating_sub(1)).has_durable_questions() {
-        println!(
-            "From ledger version 5, a new plugin version or a rollback gets the unanswered questions, including events \
-             that were ignored or rejected. A full queue pauses intake, and failed slots and requests are retried. \
-             Questions that were lost before the upgrade stay lost."
-        );
-    }
-    if is_durable && !has_deadline {
-        crate::logs::warn(
-            "the cluster has no deadline, so each question gets one attempt, and no fix rescues it: after the upgrade, \
-             run `eigenshift cluster set deadline=24h`",
-        );
-    }
-}
-
-/// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` if the ledger version is below 4: those versions have no
-/// deadline, and earlier releases do not know the key. For the same reason, it omits a `publisher-threshold` of 1.
+/// Returns the keys of `[avs.cluster]` with their values. Omits a `publisher-threshold` of 1.
 fn all_keys(current: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
-    let deadline = current.deadline_ms.filter(|_| current.settings.rules().has_question_queue()).map(deadline_key);
+    let deadline = current.deadline_ms.map(deadline_key);
     let threshold = current.publisher_threshold.filter(|threshold| *threshold > 1).map(threshold_key);
     keys(&current.settings).into_iter().chain(deadline).chain(threshold).collect()
 }
 
-/// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. If the cluster has an older ledger version, the
-/// section pins it, so that the same members can join.
+/// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings.
 fn format_section(current: &Proposal) -> String {
     let mut lines = vec!["[avs.cluster]".to_owned()];
     lines.extend(all_keys(current).iter().map(|(key, value)| format!("{key} = {value}")));
-    let version = current.settings.ledger_version;
-    if !current.settings.rules().is_newest() {
-        lines.push(format!("ledger-version = {version}    # delete this line unless nodes of an earlier release join"));
-    }
     lines.join("\n")
 }
 
@@ -224,24 +188,6 @@ pub fn print_proposals(status: &AvsStatus) {
         }
         waits.iter().for_each(|why| println!("  {why}"));
     }
-    if let Some(old) = members_on_release_0_1(status).filter(|_| !status.proposed_settings.is_empty()) {
-        println!("release 0.1 cannot approve settings; it runs on node {old}");
-    }
-    if let Some(version) = proposed_ledger_version(status)
-        && let Some(old) = members_without_ledger_version(&status.members, version)
-    {
-        println!(
-            "the release of node {old} does not support ledger version {version}, and halts there until it is upgraded"
-        );
-    }
-}
-
-/// Returns the next ledger version, if a member proposes it.
-fn proposed_ledger_version(status: &AvsStatus) -> Option<u32> {
-    let settings = with_next_ledger_version(status.settings.as_ref()?).ok()?;
-    let version = settings.ledger_version;
-    let digest = Proposal::new(status.settings_revision + 1, settings).digest();
-    status.proposed_settings.iter().any(|proposed| proposed.digest == digest).then_some(version)
 }
 
 fn with_next_ledger_version(current: &Settings) -> Result<Settings, ChangeError> {
@@ -253,8 +199,7 @@ fn with_next_ledger_version(current: &Settings) -> Result<Settings, ChangeError>
 }
 
 /// Pairs of keys: setting the first one removes the second.
-const OVERRIDDEN_KEYS: [(&str, &str); 5] = [
-    ("expiry-blocks", "deadline"),
+const OVERRIDDEN_KEYS: [(&str, &str); 4] = [
     ("expiry", "expiry-blocks"),
     ("expiry-blocks", "expiry"),
     ("rotation", "rotation-every"),
@@ -348,7 +293,6 @@ mod tests {
             (7_000, "expiry=5m", None),
             (0, "deadline=1h", Some(3_600_000)),
             (7_000, "deadline=expiry", Some(0)),
-            (7_000, "expiry-blocks=50", Some(0)),
         ] {
             assert_eq!(propose(&current, before, changes).map(|proposal| proposal.deadline_ms), Ok(after), "{changes}");
         }
@@ -396,19 +340,13 @@ mod tests {
     }
 
     #[test]
-    fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
-        for ledger_version in LEDGER_VERSIONS {
-            let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
-            let text = format_section(&Proposal {
-                revision: 0,
-                settings: settings.clone(),
-                deadline_ms: Some(0),
-                publisher_threshold: Some(1),
-            });
-            assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
-            let config: ClusterConfig = from_str(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
-            assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));
-        }
+    fn the_printed_section_bootstraps_the_same_settings() {
+        let settings = Settings::new(Address::repeat_byte(1));
+        let current = Proposal { deadline_ms: Some(60_000), ..Proposal::new(0, settings.clone()) };
+        let config: ClusterConfig =
+            from_str(format_section(&current).strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
+        assert_eq!(config.check_new(), Ok(()));
+        assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));
     }
 
     #[test]

@@ -38,7 +38,6 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     let mut responses = BTreeMap::new();
     for task in tasks.iter().filter(|task| !has_result(task)) {
         let path = format!("/v1/avs/{avs}/tasks/{}/answers", task.index);
-        // Nodes of earlier releases lack this route.
         if let Ok(task_responses) = node.get::<BTreeMap<NodeId, Answer>>(&path).await {
             responses.insert(task.index, task_responses);
         }

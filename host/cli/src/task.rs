@@ -71,7 +71,6 @@ impl SendArgs {
     /// Returns the payload to send, and the one to retry with if the plugin rejects the first as invalid.
     pub(crate) fn payloads(&self, schema: &Schema, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
         if self.raw {
-            // Scripts written for release 0.1 rely on exactly these bytes.
             let TextOrHex(bytes) = self.payload.parse::<TextOrHex>()?;
             return Ok((bytes, None));
         }
@@ -263,7 +262,7 @@ pub(crate) async fn within<T>(
 
 /// Adds the transactions that replace `last` to `txs`. The chain may mine any one of them.
 async fn track_replacements(admin: &AdminClient, avs: &AvsId, mut last: B256, txs: &RefCell<Vec<B256>>) -> Infallible {
-    // A node of release 0.1 has no such route. In that case the command waits for the original transaction only.
+    // If the node stops replying, the command waits for the known transactions only.
     while let Ok(newer) = admin.get::<Vec<B256>>(&format!("/v1/avs/{avs}/replacements/{last}")).await {
         for tx in newer {
             say(&format!("transaction {tx} replaces it"));

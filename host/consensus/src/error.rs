@@ -136,10 +136,6 @@ pub enum TransferError {
     Stopped,
 }
 
-/// Former name of [`TransferError`].
-#[doc(hidden)]
-pub type HandOverError = TransferError;
-
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     #[error("node {0} is not a known member")]

@@ -46,8 +46,6 @@ mod record;
 mod store;
 mod transport;
 
-#[doc(hidden)]
-pub use error::HandOverError;
 pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
 #[cfg(any(test, feature = "byzantine"))]
 pub use group::byzantine;

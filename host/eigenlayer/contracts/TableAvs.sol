@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.27;
 
-import {BN254} from "../../../contracts/BN254.sol";
+import {BN254} from "../../../contracts/libraries/BN254.sol";
 import {EcdsaOperatorInfo, IKeyRegistrar, OperatorSet} from "../../../contracts/readers/TableReader.sol";
 
 interface IAllocationManager {

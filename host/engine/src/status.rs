@@ -16,8 +16,10 @@ use eigenshift_chain::source::SourceStatus;
 use eigenshift_ledger::apply::bundles::dissents;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::Settings;
-use eigenshift_ledger::{Member, Phase, Publishers, State, Task, TriggerId};
+use eigenshift_ledger::{FIRST_RUNNABLE_VERSION, Member, Phase, Publishers, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, CollectTree, Epoch, NodeId, OperatorId, OperatorSet,
     Outcome, Quorums, Service, TaskIndex, U256,
@@ -47,21 +49,6 @@ pub use stories::{
     QuestionSearch, QuestionState, Story,
 };
 pub use terms::TermsStatus;
-
-/// Names of earlier releases. These types now derive their own schemas.
-#[cfg(feature = "openapi")]
-#[doc(hidden)]
-pub mod schemas {
-    pub use eigenshift_bls::Curve;
-    pub use eigenshift_chain::{EndpointStatus, source::SourceStatus};
-    pub use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, RotationSettings, Settings, TrialSettings};
-    pub use eigenshift_ledger::{command::HealthIssue, queue::Closing};
-    pub use eigenshift_types::{Amount, BlockRef, Certificate, Outcome, Quorums, Service, schemas::*};
-
-    pub use super::{ReadyStake, SpendingStatus};
-    pub use crate::logic::versions::Asks;
-    pub use crate::telemetry::times::TaskTimes;
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -111,7 +98,7 @@ fn trouble(node: NodeId, member: &Member, state: &State, contacts: &Contacts) ->
     if !contacts.is_responsive(node) {
         return Some("it does not reply to this node".to_owned());
     }
-    let mut reasons: Vec<&str> = member.obstacles.values().map(|issue| issue.describe(state.version())).collect();
+    let mut reasons: Vec<&str> = member.obstacles.values().map(|issue| issue.describe()).collect();
     reasons.dedup();
     if reasons.is_empty() {
         return contacts.slowness(node);
@@ -201,7 +188,7 @@ pub struct TaskStatus {
     /// Set if the ledger has certificates for the task that this node has left out, because it cannot verify them. It says why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unverified: Option<String>,
-    /// The cluster's quorums and thresholds when the task was created. Nodes of release 0.1 do not report this.
+    /// The cluster's quorums and thresholds when the task was created.
     #[serde(default)]
     pub quorums: Option<Quorums>,
     /// How many response keys must be certified.
@@ -228,7 +215,7 @@ pub struct TaskStatus {
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
     pub times: Option<TaskTimes>,
-    /// The bundle that runs the task's latest attempt. Nodes of release 0.3 and earlier do not report this.
+    /// The bundle that runs the task's latest attempt.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub bundle: Option<B256>,
@@ -433,6 +420,21 @@ impl AvsStatus {
         let accounts = self.settings.as_ref().map(|settings| settings.publishers.clone()).unwrap_or_default();
         Publishers { accounts, threshold: self.publisher_threshold.unwrap_or(1) }
     }
+
+    /// Why the node does no work, if its ledger version is too old, and whose approval of the next version is missing.
+    #[must_use]
+    pub fn old_ledger_problem(&self) -> Option<String> {
+        let version = self.settings.as_ref().filter(|settings| !settings.rules().is_runnable())?.ledger_version;
+        // On such a ledger, the raise is the only valid proposal.
+        let approves = |node| self.proposed_settings.iter().any(|raise| raise.approved_by.contains(node));
+        let missing = self.members.iter().filter(|member| member.voter && !approves(&member.node));
+        let missing: String = missing.map(|member| format!(" Node {} has not approved.", member.node)).collect();
+        Some(format!(
+            "the cluster has ledger version {version}, so this node signs and sends nothing until a majority of the voters has raised it \
+             to {FIRST_RUNNABLE_VERSION}.{missing} Start the voters that are down. On those of release 0.6, run `eigenshift cluster \
+             upgrade`, or install this release"
+        ))
+    }
 }
 
 /// One AVS on this node.
@@ -458,11 +460,9 @@ pub struct AvsStatus {
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
     pub settings: Option<Settings>,
-    /// The cluster answers no question from before this block. Absent before its first entry is applied, and from nodes of release 0.5
-    /// and earlier.
+    /// The cluster answers no question from before this block. Absent before its first entry is applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_block: Option<u64>,
-    /// Nodes of release 0.5 and earlier do not report this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<TermsStatus>,
     /// How many of the settings' publishers must sign a release. Absent if one is enough.
@@ -482,20 +482,20 @@ pub struct AvsStatus {
     pub ended_tasks: usize,
     #[serde(default)]
     pub questions: QuestionsStatus,
-    /// One entry for each contract that is an `AvsBase`. Nodes of release 0.5 and earlier do not report this.
+    /// One entry for each contract that is an `AvsBase`.
     #[serde(default)]
     pub tally: Vec<TallyStatus>,
-    /// The timestamp that a block would have now, in Unix seconds. Nodes of release 0.5 and earlier do not report this.
+    /// The timestamp that a block would have now, in Unix seconds.
     #[serde(default)]
     pub chain_time: u64,
     /// Events on this node since it started, as `event/code`.
     pub counters: BTreeMap<String, u64>,
     /// Why this node stopped applying entries, if it did.
     pub halted: Option<String>,
-    /// What this node has spent on the AVS's transactions. Earlier releases do not report this.
+    /// What this node has spent on the AVS's transactions.
     #[serde(default)]
     pub spending: SpendingStatus,
-    /// This node's sender, signed for `eigenshift team sync`. Absent before the node has joined, and from nodes of release 0.5 and earlier.
+    /// This node's sender, signed for `eigenshift team sync`. Absent before the node has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender_statement: Option<SenderStatement>,
     /// The newest block of the AVS's chain that this node knows.

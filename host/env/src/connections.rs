@@ -298,10 +298,6 @@ impl AsyncWrite for TimedWrites {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{ConnectionLimiter as Places, ConnectionPermit as Place};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -332,10 +332,6 @@ impl<D> Shared<D> {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::Replay as Repeat;
-
 #[cfg(test)]
 mod tests {
     use redb::ReadableTable;

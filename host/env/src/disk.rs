@@ -168,7 +168,3 @@ pub trait RandomAccess: Debug + Send + Sync + 'static {
     /// Makes all earlier writes durable. Do not retry after an error: a retry can succeed although writes are lost.
     fn sync(&self) -> io::Result<()>;
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::is_corruption as is_damage;

@@ -139,13 +139,6 @@ pub fn create_private(path: &Path, text: &str) -> io::Result<()> {
     written
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    file_error as file, file_io_error as unusable, read_zeroizing as read_erased,
-    warn_if_world_readable as warn_if_open, without_bom as without_mark, world_readable_warning as exposed,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -55,7 +55,3 @@ fn read_size(disk: &dyn Disk, file: &str, key: &str) -> Option<u64> {
     let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     kibibytes.checked_mul(1024)
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{pin_mmap_threshold as keep_large_blocks_apart, trim_heap as give_back};

@@ -242,7 +242,3 @@ impl Processes for Scripted {
         Ok(finished)
     }
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::MAX_STDERR_BYTES as MAX_ERRORS;

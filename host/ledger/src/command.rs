@@ -13,8 +13,6 @@ pub use crate::claims::{Claim, activation_hash, shadow_hash};
 use crate::failure::FailureReport;
 use crate::group::CommandGroup;
 pub use crate::health::HealthIssue;
-#[doc(hidden)]
-pub use crate::health::Obstacle;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::state::{State, TaskId, TriggerId};
 

@@ -4,11 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::rules::Rules;
-use crate::settings::LEDGER_VERSION;
-
 /// Why a member cannot lead or aggregate even though it is up.
-// `Obstructive` and the variants after it exist from ledger version 4: see `on_version`.
+// `Obstructive` and the variants after it exist from ledger version 4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -40,40 +37,15 @@ pub enum HealthIssue {
 }
 
 impl HealthIssue {
-    /// Returns the variant that represents this issue in the given ledger version. Nodes of older releases cannot decode the newer
-    /// variants.
-    #[must_use]
-    pub const fn on_version(self, version: u32) -> Self {
-        if Rules::of(version).has_detailed_health_issues() {
-            return self;
-        }
-        match self {
-            Self::Stopping => Self::Stopping,
-            Self::ChainSilent => Self::ChainSilent,
-            Self::ChainBehind | Self::WrongClock => Self::ChainBehind,
-            Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses => Self::NoFunds,
-            Self::NoBundle => Self::NoBundle,
-            Self::Unreachable | Self::Obstructive => Self::Unreachable,
-        }
-    }
-
     /// Whether the member cannot send transactions, for any reason.
     #[must_use]
     pub const fn prevents_payment(self) -> bool {
         matches!(self, Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses)
     }
 
-    /// Describes the issue as it is defined in the given ledger version. If the variant has several meanings in that version, the text
-    /// lists them all.
     #[must_use]
-    pub const fn describe(self, version: u32) -> &'static str {
+    pub const fn describe(self) -> &'static str {
         match self {
-            Self::ChainBehind if !Rules::of(version).has_detailed_health_issues() => {
-                "its chain endpoint lacks the newest blocks, or its clock is wrong"
-            }
-            Self::NoFunds if !Rules::of(version).has_detailed_health_issues() => {
-                "its account cannot pay for transactions, or its configuration, signer or chain endpoint refuses them"
-            }
             Self::Stopping => "its operator is stopping it",
             Self::ChainSilent => "its chain endpoint does not answer, or cannot serve what tasks need",
             Self::ChainBehind => "its chain endpoint lacks the newest blocks",
@@ -95,12 +67,8 @@ impl HealthIssue {
     }
 }
 
-/// Former name of [`HealthIssue`].
-#[doc(hidden)]
-pub use self::HealthIssue as Obstacle;
-
 impl fmt::Display for HealthIssue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.describe(LEDGER_VERSION))
+        f.write_str(self.describe())
     }
 }

@@ -74,6 +74,6 @@ pub use command::{Command, SignedCommand};
 pub use machine::{Halt, LedgerEntry, Machine, Payload, RestoreError};
 pub use publishers::Publishers;
 pub use reply::{Accepted, Refusal, Reply};
-pub use rules::{Rules, majority};
+pub use rules::{FIRST_RUNNABLE_VERSION, Rules, majority};
 pub use settings::Settings;
 pub use state::{Member, Phase, State, Task, TriggerId};

@@ -95,13 +95,6 @@ impl Machine {
         self.state.live_task(certificate.task).filter(is_verified)
     }
 
-    /// Former name of [`Self::check_own_certificate`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn vouch(&self, certificate: &Certificate) -> Cache {
-        self.check_own_certificate(certificate)
-    }
-
     fn apply_one(&mut self, entry: &LedgerEntry) -> Reply {
         if let Some(halt) = &self.halted {
             return halt.into();

@@ -384,6 +384,12 @@ impl State {
         Rules::of(self.version())
     }
 
+    /// Whether the queue has a mark for each event that has had a task. Older ledgers have only the tasks.
+    #[must_use]
+    pub fn marks_events(&self) -> bool {
+        self.rules().has_question_queue()
+    }
+
     /// Contract events before this block create no tasks.
     #[must_use]
     pub fn start_block(&self) -> u64 {
@@ -463,13 +469,6 @@ impl State {
         has_no_issue && !self.is_outbound_only(node)
     }
 
-    /// Former name of [`State::is_healthy`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_fit(&self, node: NodeId) -> bool {
-        self.is_healthy(node)
-    }
-
     /// Digest of everything that a single member cannot change: the cluster's identity, members, settings and bundle.
     #[must_use]
     pub fn approved_digest(&self) -> B256 {
@@ -546,7 +545,3 @@ pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
         queue.pop_front();
     }
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{CHECKPOINT_INTERVAL as CHECKPOINT_EVERY, MAX_INTENTS as MAX_ANNOUNCED};

@@ -205,11 +205,6 @@ pub enum NodeError {
         "an outbound-only node cannot bootstrap a cluster; do that on a node with open ports, raft-url and http-url, and let this one join"
     )]
     OutboundOnlyBootstrap,
-    /// Leaders of release 0.2 cannot reach a member without a listener. The node keeps retrying.
-    #[error(
-        "outbound-only needs a cluster with ledger version 4; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
-    )]
-    OutboundOnlyUnsupported,
     /// A successor is allowed only for a cluster that has permanently lost its majority, or is halted. The node has changed nothing.
     #[error("no recovery: {0}")]
     NoRecovery(String),
@@ -306,7 +301,6 @@ impl NodeError {
             Self::Left => "left",
             Self::FoundedBefore => "founded-before",
             Self::OutboundOnlyBootstrap => "outbound-only-bootstrap",
-            Self::OutboundOnlyUnsupported => "outbound-only-unsupported",
             Self::NoRecovery(_) => "no-recovery",
             Self::NoCluster(_) => "no-cluster",
             Self::OtherChain(..) => "other-chain",
@@ -328,7 +322,6 @@ impl NodeError {
             | Self::Engine(StartError::Guard(GuardError::Storage(_)) | StartError::Evidence(_))
             | Self::Chain(_)
             | Self::NoStatement(_)
-            | Self::OutboundOnlyUnsupported
             | Self::Threads(_)
             | Self::GroupStopped(_) => true,
             #[cfg(feature = "wasm")]
@@ -418,7 +411,6 @@ impl NodeError {
             | Self::Cancelled
             | Self::Left
             | Self::FoundedBefore
-            | Self::OutboundOnlyUnsupported
             | Self::NoCluster(_)
             | Self::OtherChain(..)
             | Self::ClusterExists(..)

@@ -14,7 +14,6 @@ use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, Replica};
 use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_types::AvsId;
-use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
@@ -229,10 +228,6 @@ impl Start {
                 return Err(NodeError::FoundedBefore);
             }
             (_, None, Entrance::Found { settings, start_block }) => {
-                if callbacks.call_time() > DEFAULT_CALL_TIME && !settings.rules().allows_long_calls() {
-                    let why = "limits.time above 10s needs ledger version 5: remove ledger-version from [avs.cluster]";
-                    return Err(NodeError::Settings(why));
-                }
                 if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
                     return Err(NodeError::Settings(why));
                 }

@@ -83,12 +83,10 @@ pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Se
     if challenge.service == *service { Ok(challenge) } else { Err(NodeError::OtherService { url: url.to_owned() }) }
 }
 
-/// Converts a member's rejection of a join into a [`NodeError`]. `urls` are the URLs of the joining node.
-fn join_rejection_error(urls: &Urls, error: PostError) -> NodeError {
+/// Converts a member's rejection of a join into a [`NodeError`].
+fn join_rejection_error(error: PostError) -> NodeError {
     let code = if let PostError::Refused { code, .. } = &error { code.as_str() } else { "" };
     match code {
-        // Members of earlier releases try to reach the placeholder URL of an outbound-only node, and fail.
-        "unreachable-url" | "outbound-only-too-early" if urls.is_outbound_only() => NodeError::OutboundOnlyUnsupported,
         "unreachable-url" => NodeError::Join(format!(
             "{error}. If you cannot open ports, set `outbound-only = true` in [node] instead of raft-url and http-url"
         )),
@@ -99,8 +97,7 @@ fn join_rejection_error(urls: &Urls, error: PostError) -> NodeError {
 /// For a delegated join in a cluster that admits none.
 fn no_delegates_error() -> NodeError {
     NodeError::NoStatement(
-        "the join authorization is not signed by this operator, and another signer needs a cluster with ledger version 5 \
-         on EigenLayer's operator sets or middleware"
+        "the join authorization is not signed by this operator, and another signer needs EigenLayer's operator sets or middleware"
             .to_owned(),
     )
 }
@@ -150,7 +147,7 @@ impl Applicant<'_> {
     /// No voter approves the first member, so it checks its own delegated join. Later members check it too.
     async fn check_bootstrap_signer(&self, settings: &Settings) -> Result<(), NodeError> {
         let Some(signer) = self.statement(true)?.and_then(SignedJoin::delegate) else { return Ok(()) };
-        if !settings.rules().allows_delegated_joins() || !settings.registry.has_permission_controller() {
+        if !settings.registry.has_permission_controller() {
             return Err(no_delegates_error());
         }
         let operator = self.wallet.address();
@@ -300,9 +297,7 @@ impl Applicant<'_> {
                     Err(error @ (NodeError::OtherService { .. } | NodeError::UntrustedMember { .. })) => {
                         return Err(error);
                     }
-                    Err(error @ (NodeError::NoStatement(_) | NodeError::OutboundOnlyUnsupported)) => {
-                        refusal = Some(error)
-                    }
+                    Err(error @ NodeError::NoStatement(_)) => refusal = Some(error),
                     Err(error) => tracing::info!("not joined yet through {url}: {error}"),
                 }
             }
@@ -343,14 +338,12 @@ impl Applicant<'_> {
                 if is_bad_signature && statement.delegate().is_some() {
                     return no_delegates_error();
                 }
-                join_rejection_error(self.urls, error)
+                join_rejection_error(error)
             };
             http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT).await.map_err(rejection_error)?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge, block).await?;
-            http.post(url, &path, &signed, REPLY_TIMEOUT)
-                .await
-                .map_err(|error| join_rejection_error(self.urls, error))?
+            http.post(url, &path, &signed, REPLY_TIMEOUT).await.map_err(join_rejection_error)?
         };
         let peers = self.trusted_peers(url, &challenge, &joined, registry).await?;
         Ok(Record { peers, ..self.record(challenge.cluster_id, challenge.epoch, joined.node) })
@@ -398,17 +391,12 @@ impl Applicant<'_> {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 
     use super::*;
 
     #[test]
-    fn an_unreachable_url_error_suggests_outbound_only_or_a_cluster_upgrade() {
-        let explain = |raft: &str, http: &str| {
-            let error = PostError::Refused { status: 422, code: "unreachable-url".to_owned(), message: String::new() };
-            join_rejection_error(&Urls { raft: raft.to_owned(), http: http.to_owned() }, error).to_string()
-        };
-        assert!(explain("https://node:1", "http://node:2").contains("set `outbound-only = true`"));
-        assert!(explain(OUTBOUND_RAFT_URL, OUTBOUND_HTTP_URL).contains("`eigenshift cluster upgrade`"));
+    fn an_unreachable_url_error_suggests_outbound_only() {
+        let error = PostError::Refused { status: 422, code: "unreachable-url".to_owned(), message: String::new() };
+        assert!(join_rejection_error(error).to_string().contains("set `outbound-only = true`"));
     }
 }

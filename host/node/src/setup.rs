@@ -8,6 +8,7 @@ use eigenshift_chain::Chain;
 use eigenshift_engine::{BlsKey, settings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{Address, B256, ClusterId, NodeId, SignedJoin};
 
@@ -15,7 +16,7 @@ use crate::node::{AvsOptions, NodeOptions};
 
 impl NodeOptions {
     /// Makes the node a member that accepts no connections from the others. It signs responses and provides observations, but never votes,
-    /// leads or aggregates. Its clusters need ledger version 4.
+    /// leads or aggregates.
     ///
     /// Replaces both URLs with reserved ones. The node ignores the `raft` address, and listens on the `http` address only for its own
     /// operator's use.
@@ -80,7 +81,7 @@ pub struct AvsSetup {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deadline {
-    /// One day if the settings have the default `expiry` (the time limit of one attempt); otherwise the same as [`Deadline::Expiry`].
+    /// One day, unless the settings count `expiry` (the time limit of one attempt) in blocks.
     #[default]
     Default,
     /// A question gets one attempt.
@@ -93,10 +94,8 @@ impl Deadline {
     /// Returns the deadline in milliseconds that the ledger of a new cluster with these settings stores. 0 means a single attempt.
     #[must_use]
     pub fn millis(self, settings: &Settings) -> u64 {
-        let uses_default_deadline =
-            settings.rules().has_question_queue() && settings.expiry == Settings::new(settings.registry).expiry;
         match self {
-            Self::Default if uses_default_deadline => DEFAULT_DEADLINE_MS,
+            Self::Default if matches!(settings.expiry, Expiry::Ms(_)) => DEFAULT_DEADLINE_MS,
             Self::Default | Self::Expiry => 0,
             Self::After(time) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1),
         }

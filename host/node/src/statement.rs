@@ -80,10 +80,11 @@ async fn first_reply(env: &Env, members: &[String], service: &Service) -> Result
 /// Converts a member's rejection of a join authorization into a [`NodeError`].
 pub(crate) fn rejection_error(error: PostError) -> NodeError {
     match error {
-        PostError::Refused { code, message, .. } if ["old-statement", "unauthorized-signer", "retired-key"].contains(&code.as_str()) => NodeError::NoStatement(message),
-        PostError::Refused { code, .. } if code == "unknown-path" => NodeError::Join(
-            "this member runs release 0.1, which does not accept join authorizations; ask its operator to upgrade, or name another one in `join`".to_owned(),
-        ),
+        PostError::Refused { code, message, .. }
+            if ["old-statement", "unauthorized-signer", "retired-key"].contains(&code.as_str()) =>
+        {
+            NodeError::NoStatement(message)
+        }
         error => NodeError::Join(error.to_string()),
     }
 }

@@ -14,8 +14,6 @@ use crate::{HostOptions, HttpPolicy, TenantLimits};
 pub struct Deployment {
     pub http: HttpPolicy,
     pub limits: TenantLimits,
-    /// Whether the cluster's ledger version is too old for slow bundles.
-    pub refuses_long_calls: bool,
     /// The cluster's `deadline`. `None` if a question gets one attempt.
     pub deadline: Option<Duration>,
     /// Whether the cluster's `rotation-mode` is `leadership`.
@@ -86,12 +84,6 @@ fn http_conflicts(manifest: &Manifest, deployment: &Deployment) -> Vec<String> {
 fn cluster_conflicts(manifest: &Manifest, deployment: &Deployment) -> Vec<String> {
     let time = text_of(manifest.call_time());
     let mut found = Vec::new();
-    if deployment.refuses_long_calls {
-        found.push(format!(
-            "limits.time = {time} needs ledger version 5: run `eigenshift cluster upgrade`, or for a new cluster, \
-             remove ledger-version"
-        ));
-    }
     let needed = manifest.call_time() + manifest.observe.map_or(Duration::ZERO, |observe| observe.wait);
     if let Some(deadline) = deployment.deadline.filter(|deadline| *deadline <= needed) {
         found.push(format!(
@@ -145,12 +137,11 @@ mod tests {
         let deployment = Deployment {
             http: HttpPolicy { timeout: minute, ..HttpPolicy::default() },
             limits: TenantLimits { max_time: minute, ..TenantLimits::default() },
-            refuses_long_calls: true,
             deadline: Some(minute),
             rotates_leadership: true,
         };
         let found = find("time = \"3m\"", &deployment).join("\n");
-        for key in ["max-time is 1m", "http-timeout is 1m", "cluster upgrade", "deadline of 1m", "rotation-mode"] {
+        for key in ["max-time is 1m", "http-timeout is 1m", "deadline of 1m", "rotation-mode"] {
             assert!(found.contains(key), "{key}: {found}");
         }
         assert!(find("", &deployment).is_empty());

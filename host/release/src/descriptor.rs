@@ -17,7 +17,7 @@ use crate::Source;
 pub const MAX_DESCRIPTOR_BYTES: usize = 64 * 1024;
 /// Maximum number of URLs in `join`.
 pub const MAX_MEMBER_URLS: usize = 16;
-/// The format of a descriptor that needs no later key. Release 0.3 reads only this one.
+/// The format of a descriptor that needs no later key.
 pub const FORMAT: u32 = 1;
 /// The format that adds `publisher-threshold` and `rewards-coordinator`.
 pub const NEWEST_FORMAT: u32 = 2;
@@ -192,7 +192,7 @@ impl Descriptor {
             key: key.to_owned(),
             kind: TomlErrorKind::Value(fix),
         };
-        // Release 0.3 refuses these keys even with their default values.
+        // Format 1 lacks these keys, so it refuses them even with their default values.
         for key in ["publisher-threshold", "rewards-coordinator"] {
             if format == FORMAT && text.parse::<toml::Table>().is_ok_and(|table| table.contains_key(key)) {
                 return Err(invalid(key, "it needs format = 2".to_owned()).into());

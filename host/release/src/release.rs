@@ -4,8 +4,7 @@
 
 use std::fmt;
 
-use eigenshift_ledger::Rules;
-use eigenshift_ledger::command::{Publication, Shadow, activation_hash, shadow_hash};
+use eigenshift_ledger::command::{Publication, Shadow};
 use eigenshift_ledger::publishers::{DOMAIN_NAME, DOMAIN_VERSION, NotAdded, Publishers, Shortfall};
 use eigenshift_plugin::files::{NoRelease, RELEASE_FORMAT, RELEASE_SECTION, TYPED_RELEASE_FORMAT, split_release};
 use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
@@ -43,11 +42,6 @@ pub enum ReleaseError {
     /// A release cannot have more signatures than a cluster can have publishers.
     #[error("the release has 64 signatures, which is the limit: create it again, and add only those of publishers")]
     TooManySignatures,
-    /// Ledger versions before 5 accept only releases of format 1.
-    #[error(
-        "a release of format 2 needs ledger version 5: run `eigenshift cluster upgrade`, or sign with `eigenshift plugin release --publisher-key`"
-    )]
-    NeedsUpgrade,
     /// The release was signed for another AVS id, chain or service manager.
     #[error("the release is for {found}, not for {expected}: use a release for this AVS")]
     OtherAvs { found: String, expected: String },
@@ -73,7 +67,6 @@ impl ReleaseError {
             Self::Undersigned { .. } => "release-undersigned",
             Self::SignedTwice { .. } => "release-signed-twice",
             Self::SingleSignature | Self::TooManySignatures => "release-full",
-            Self::NeedsUpgrade => "release-needs-upgrade",
             Self::OtherAvs { .. } => "release-other-avs",
             Self::Stale { .. } | Self::RolledBack { .. } => "release-stale",
         }
@@ -132,7 +125,7 @@ struct Section {
 }
 
 impl Release {
-    /// Creates a release of format 1 for the activation that follows `sequence` earlier ones. `sign` signs a hash with the publisher's key.
+    /// Creates a release with one signature for the activation that follows `sequence` earlier ones. `sign` signs a hash with the publisher's key.
     pub fn sign<E>(
         bundle: Bundle,
         service: Service,
@@ -140,14 +133,13 @@ impl Release {
         shadow: Option<Shadow>,
         sign: impl FnOnce(B256) -> Result<Bytes, E>,
     ) -> Result<Self, E> {
-        let signature = sign(match shadow {
-            None => activation_hash(&service, bundle.digest(), sequence),
-            Some(shadow) => shadow_hash(&service, bundle.digest(), sequence, shadow),
-        })?;
-        Ok(Self { bundle, service, publication: Publication { sequence, shadow, signature } })
+        let mut release = Self::unsigned(bundle, service, sequence, shadow);
+        let signature = sign(release.typed_hash())?;
+        release.publication.signature = [&release.publication.signature[..], &signature[..]].concat().into();
+        Ok(release)
     }
 
-    /// Creates a release of format 2, without signatures.
+    /// Creates a release without signatures.
     #[must_use]
     pub fn unsigned(bundle: Bundle, service: Service, sequence: u64, shadow: Option<Shadow>) -> Self {
         Self { bundle, service, publication: Publication::unsigned(sequence, shadow) }
@@ -270,14 +262,6 @@ impl Release {
     pub fn check_service(&self, service: &Service) -> Result<(), ReleaseError> {
         if self.service != *service {
             return Err(ReleaseError::OtherAvs { found: describe(&self.service), expected: describe(service) });
-        }
-        Ok(())
-    }
-
-    /// Checks that a ledger with these rules accepts the release's format.
-    pub fn check_format(&self, rules: Rules) -> Result<(), ReleaseError> {
-        if self.publication.is_typed() && !rules.allows_publisher_thresholds() {
-            return Err(ReleaseError::NeedsUpgrade);
         }
         Ok(())
     }

@@ -129,12 +129,6 @@ pub(crate) fn missing_join_authorization(avs: &AvsConfig, node: &NodeConfig) -> 
     })
 }
 
-/// Returns a warning if an AVS has timers that its plugin cannot use. This is not an error: a later version of the plugin may use them.
-pub(crate) fn idle_timers_warning(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
-    let is_idle = !avs.timers.is_empty() && lacks_task_source(files);
-    is_idle.then_some("this plugin has no task-source, so timers create no tasks")
-}
-
 /// Returns a warning if `events-only` is set but the plugin handles no events, so that the node would sign no task. A later version of
 /// the plugin may handle events.
 pub(crate) fn events_only_warning(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
@@ -192,7 +186,6 @@ pub fn limit_warnings(bundle: &Bundle, avs: Option<&AvsConfig>, status: Option<&
         ..Deployment::default()
     };
     if let Some((settings, deadline_ms)) = cluster {
-        deployment.refuses_long_calls = !settings.rules().allows_long_calls();
         deployment.deadline = (deadline_ms > 0).then_some(Duration::from_millis(deadline_ms));
         deployment.rotates_leadership = settings.rotation.mode == Mode::Leadership;
     }
@@ -342,7 +335,6 @@ fn shared_sender_warnings(mut senders: Vec<Sender>) -> Vec<String> {
 pub fn configuration(path: &Path, new_host: NewHost) -> Result<Problems, FileError> {
     let (text, config) = config::read_unchecked(path)?;
     let mut errors = validate::find(&text, &config);
-    errors.extend(validate::find_legacy(&text, &config, |_| false));
     errors.extend(validate::find_minor(&text, &config));
     errors.extend(node_section_errors(&text, &config.node));
     errors.extend(tls_error(&config));
@@ -354,8 +346,7 @@ pub fn configuration(path: &Path, new_host: NewHost) -> Result<Problems, FileErr
         let mut avs_warnings: Vec<String> =
             known_keys(avs, files.as_ref().ok()).iter().map(ToString::to_string).collect();
         if let Ok(files) = &files {
-            let unused = [idle_timers_warning(avs, files), events_only_warning(avs, files)];
-            avs_warnings.extend(unused.into_iter().flatten().map(str::to_owned));
+            avs_warnings.extend(events_only_warning(avs, files).map(str::to_owned));
             avs_warnings.extend(undeclared_warnings(avs, files));
             avs_warnings.extend(limit_warnings(&files.bundle, Some(avs), None));
             senders.push(Sender {

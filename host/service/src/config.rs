@@ -101,8 +101,7 @@ pub struct NodeConfig {
     /// Example: `http-url = "http://node.example.org:8100"`
     pub http_url: Option<String>,
     /// Runs the node without an open inbound port; `raft-url` and `http-url` must then be unset. The node signs responses and reports
-    /// observations, but never votes, leads or aggregates. No other member connects to `http`, so bind it to loopback. Each of its clusters
-    /// must have ledger version 4 (see `ledger-version`).
+    /// observations, but never votes, leads or aggregates. No other member connects to `http`, so bind it to loopback.
     /// Default: `false`.
     /// Example: `outbound-only = true`
     #[serde(default)]
@@ -519,8 +518,6 @@ pub struct AvsConfig {
     pub settings_pause: Option<Span>,
     #[serde(default, rename = "chain")]
     pub chains: Vec<ChainConfig>,
-    #[serde(default, rename = "timer")]
-    pub timers: Vec<TimerConfig>,
     #[serde(default)]
     pub transactions: Vec<TransactionConfig>,
     pub cluster: Option<ClusterConfig>,
@@ -540,21 +537,6 @@ pub struct ChainConfig {
     /// Required.
     /// Example: `rpc = "https://base.example.org"`
     pub rpc: Endpoints,
-}
-
-/// `[[avs.timer]]`: a timer that asks the plugin to create a task. It runs only while this node is the leader. In contrast, a timer in the
-/// plugin's `avs.toml` runs on whichever node is the leader.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct TimerConfig {
-    /// Name of the timer, which the plugin receives.
-    /// Required.
-    /// Example: `name = "hourly"`
-    pub name: String,
-    /// Interval at which the timer fires, such as `30s` or `1d`.
-    /// Required.
-    /// Example: `every = "1h"`
-    pub every: Span,
 }
 
 /// `[[avs.transactions]]`: transactions that the plugin may send from the operator's account. Without this section, the plugin may call the
@@ -643,12 +625,6 @@ mod tests {
             let error = config.unwrap_err();
             assert!(error.starts_with("line ") && error.contains(expected) && error.lines().count() == 1, "{error}");
         }
-    }
-
-    #[test]
-    fn a_timer_may_fire_every_few_days() {
-        let config = parse(&format!("{EXAMPLE}\n[[avs.timer]]\nname = \"weekly\"\nevery = \"7d\"\n")).unwrap();
-        assert_eq!(config.avss[0].timers.last().unwrap().every, Span(Duration::from_secs(7 * 86_400)));
     }
 
     #[test]

@@ -53,7 +53,7 @@
 //! - [`block_time`]: how long a count of blocks lasts on a chain, and which counts are too short.
 //! - [`confirmations`]: whether they outlast the response window. [`steps`]: how far the shared map has come.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
-//! - [`releases`]: finds members that are too old for a feature. [`replies`]: chooses among the replies of members.
+//! - [`replies`]: chooses among the replies of members.
 //!
 //! # Guarantees
 //! - Nothing here prints, prompts, handles a signal or ends the process. Text goes to `tracing`, or to a callback.
@@ -81,7 +81,6 @@ pub mod logs;
 pub mod margin;
 pub mod operator;
 mod probe;
-pub mod releases;
 pub mod replies;
 mod run;
 mod source_chains;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
+import {ICertificateChecker} from "../../../contracts/interfaces/ICertificateChecker.sol";
 
 /// @title The interface of `Questions`, for an AVS whose questions also come from another chain
 /// @notice It is deployed on both chains. It cannot know what the other one asked, so it accepts any certified response. Do not copy it.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../../../contracts/Batches.sol";
-import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
+import {Batches} from "../../../contracts/avs/Batches.sol";
+import {ICertificateChecker} from "../../../contracts/interfaces/ICertificateChecker.sol";
 
 /// @title The weakest contract that an AVS may have, for the simulator's adversary
 /// @notice It cannot compute an answer, anybody may submit one, and its digest covers only the response. Do not copy it.

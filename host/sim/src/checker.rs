@@ -40,8 +40,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
 const RECOVERY_TIME: Duration = Duration::from_secs(90);
 /// How long after its deadline a question's answer may be mined.
 const MAX_LATENESS: Duration = Duration::from_secs(60);
-/// Before ledger version 4, an attack may succeed, so it is stopped after this time.
-const OLD_VERSION_ATTACK_TIMEOUT: Duration = Duration::from_secs(90);
 /// An honest operator pays for at most one useless transaction for each question, plus this many.
 const MAX_EXTRA_TRANSACTIONS: usize = 4;
 /// The maximum delay between the voters seeing a task and the checker seeing it.
@@ -317,13 +315,8 @@ impl Checker {
         let record = self.record();
         let now = self.cluster.chain.heads().borrow().timestamp;
         let settings = &self.cluster.settings;
-        let is_durable = state.rules().has_durable_questions();
         // Running attempts may still fail after intake has paused.
-        let max_waiting = if is_durable {
-            settings.max_open_questions() + settings.max_open_tasks as usize
-        } else {
-            settings.max_waiting()
-        };
+        let max_waiting = settings.max_open_questions() + settings.max_open_tasks as usize;
         // Attempts in progress stay in the queue.
         if state.queue.waiting.len() > max_waiting + state.unsettled.len() {
             fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
@@ -344,8 +337,6 @@ impl Checker {
                     }
                     state.deadline_ms().is_none() || end.is_some_and(|end| end <= now)
                 }
-                // The queue need not be full any more: some waiting questions may have been answered since the overflow.
-                Closing::Overflow => !is_durable && state.queue.waiting.len() * 2 >= max_waiting,
                 _ => false,
             };
             if !holds {
@@ -355,7 +346,7 @@ impl Checker {
         }
     }
 
-    /// The main invariant from ledger version 4: each question is answered on chain, or was explicitly abandoned. A question on which the
+    /// The main invariant: each question is answered on chain, or was explicitly abandoned. A question on which the
     /// logic traps stays open until its deadline.
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
@@ -419,7 +410,7 @@ impl Checker {
         }
     }
 
-    /// From ledger version 4, no member can end the task of an open question early.
+    /// No member can end the task of an open question early.
     fn check_task(&self, state: &State, task: &Task) {
         let mut tasks = self.tasks.lock();
         let seen = tasks.entry(task.id()).or_insert_with(|| Some(Instant::now()));
@@ -427,7 +418,7 @@ impl Checker {
             Phase::Closed(Outcome::Failed { reason }) => reason == INVENTED,
             phase => *phase == Phase::Closed(Outcome::Expired),
         };
-        let Some(since) = seen.take_if(|_| is_given_up).filter(|_| state.version() >= 4) else { return };
+        let Some(since) = seen.take_if(|_| is_given_up) else { return };
         let is_early = match self.cluster.settings.expiry {
             Expiry::Ms(ms) => since.elapsed() + MAX_LAG < Duration::from_millis(ms),
             Expiry::Blocks(blocks) => self.cluster.head().number < task.spec.reference_block.number + blocks,
@@ -462,30 +453,21 @@ impl Checker {
         // Questions that were already open do not count.
         let first = self.record().questions.len() as u64;
         let is_answered = || self.record().answers.keys().any(|index| u64::from(*index) >= first);
-        let version = self.cluster.settings.ledger_version;
-        let is_bound = self.cluster.attack.is_some_and(|attack| version >= 4 || attack.is_scripted);
         let answered = async {
-            if is_bound {
-                let timeout = self.cluster.stretch(ANSWER_TIMEOUT) + faults::max_delay(&self.cluster);
-                until("questions keep getting answers", timeout, || (!is_answered()).then(|| self.describe())).await;
-            }
-            while !is_answered() && start.elapsed() < OLD_VERSION_ATTACK_TIMEOUT {
-                sleep(BLOCK_INTERVAL).await;
-            }
+            let timeout = self.cluster.stretch(ANSWER_TIMEOUT) + faults::max_delay(&self.cluster);
+            until("questions keep getting answers", timeout, || (!is_answered()).then(|| self.describe())).await;
             start.elapsed()
         };
         let (held_up, ()) = futures::future::join(answered, sleep(length)).await;
-        if version >= 4 {
-            // A malicious leader may plan the same trigger again after its earlier plan has ended.
-            let open = Mutex::new(self.read(unfinished).unwrap_or_default());
-            let is_open = || {
-                let mut open = open.lock();
-                self.read(unfinished).inspect(|now| open.retain(|known| now.contains(known)));
-                !open.is_empty()
-            };
-            let timeout = self.cluster.stretch(ANSWER_TIMEOUT * 2);
-            until("every task ends in time", timeout, || is_open().then(|| self.describe())).await;
-        }
+        // A malicious leader may plan the same trigger again after its earlier plan has ended.
+        let open = Mutex::new(self.read(unfinished).unwrap_or_default());
+        let is_open = || {
+            let mut open = open.lock();
+            self.read(unfinished).inspect(|now| open.retain(|known| now.contains(known)));
+            !open.is_empty()
+        };
+        let timeout = self.cluster.stretch(ANSWER_TIMEOUT * 2);
+        until("every task ends in time", timeout, || is_open().then(|| self.describe())).await;
         held_up
     }
 
@@ -505,9 +487,7 @@ impl Checker {
         };
         until("an honest operator is not suspended for good", ANSWER_TIMEOUT * 2, || self.read(unhealthy).flatten())
             .await;
-        if self.cluster.settings.ledger_version >= 4 {
-            self.until_all_answered().await;
-        }
+        self.until_all_answered().await;
         let loss = self.loss.lock().clone();
         // Read the chain last, so that the record contains the question behind each digest.
         let digests = self.cluster.digests.lock().clone();

@@ -23,6 +23,7 @@
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
+//! - `old_ledger`: a start from the data of an old release.
 //! - `tables`: operator tables that expire, and a leader that names the wrong one.
 //! - `halts`: a restored disk, a leader that cannot commit, and recovery from a forged membership.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
@@ -54,6 +55,7 @@ mod neighbour;
 mod notes;
 mod observations;
 mod observer;
+mod old_ledger;
 mod options;
 mod outages;
 mod pace_change;
@@ -176,7 +178,7 @@ async fn attack(options: &Options) -> String {
         None if has_only_faults => source_faults::cluster(options.script.is_some(), &dice),
         None => Attack::draw(&dice, nodes),
     };
-    let attack = style.map_or(attack, |style| Attack { style, version: attack.version.max(4), ..attack });
+    let attack = style.map_or(attack, |style| Attack { style, ..attack });
     let features = options.features(false);
     let cluster =
         Cluster::start(Kind::Attacked(attack), options.scheme, features, seed, nodes, world.clone(), truth).await;
@@ -190,8 +192,7 @@ async fn attack(options: &Options) -> String {
     };
     fees::check_daily_limits(&cluster).await;
     let summary = format!("{summary}{}", batches::summary(&cluster).await);
-    let version = cluster.settings.ledger_version;
-    last_line(seed, &world, &format!("version {version}, {:?} blocks, {summary}", cluster.fees.block_interval))
+    last_line(seed, &world, &format!("{:?} blocks, {summary}", cluster.fees.block_interval))
 }
 
 /// Simulates one cluster with changes. Returns what the run prints.
@@ -308,6 +309,8 @@ async fn simulate(options: &Options) -> String {
     let (kind, nodes) = if scenario_name.starts_with("outbound-only") {
         let mode = if options.seed.is_multiple_of(2) { Mode::Assignment } else { Mode::Leadership };
         (Kind::OutboundOnly(mode), ports::OPERATORS)
+    } else if scenario_name == "old-ledger" {
+        (Kind::Attacked(old_ledger::CLUSTER), old_ledger::OPERATORS)
     } else if scenario_name == "activation-with-a-member-down" {
         (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
     } else if scenario_name == "failover-with-rotation" {

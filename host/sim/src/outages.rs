@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use eigenshift_engine::avs::unlock::{Unlock, UnlockScope};
 use eigenshift_env::sim::Dice;
-use eigenshift_ledger::State;
-use eigenshift_ledger::queue::Closing;
-use eigenshift_ledger::settings::{LEDGER_VERSION, Policy};
+use eigenshift_ledger::settings::Policy;
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
 
@@ -53,27 +51,23 @@ pub enum Outage {
     LateUnlock,
     /// The accounts are unfunded until the contract's response window has closed for some questions.
     WindowMissed,
-    /// More questions fail than the queue of waiting questions can hold on ledger version 4.
-    Overflow,
     /// The leader can reach a majority of the voters, but not operators with the threshold stake.
     LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 16] = [
+pub const NAMES: [&str; 14] = [
     "flood",
     "empty-accounts",
     "service-down",
     "past-the-deadline",
     "old-states",
     "questions-that-trap",
-    "questions-that-trap-on-version-4",
     "one-question-stuck",
     "lost-majority",
     "late-member",
     "late-unlock",
     "skipped-at-loss",
     "response-window",
-    "too-many-waiting",
     LEADER_WITHOUT_STAKE,
     HOUR_AT_200_MS,
 ];
@@ -96,18 +90,14 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         }
         "old-states" => (Attack { reads_state: true, ..usual }, Outage::ClusterDown(3 * MINUTE)),
         "questions-that-trap" => (usual, Outage::BadQuestions(14)),
-        "questions-that-trap-on-version-4" => (Attack { version: 4, ..usual }, Outage::BadQuestions(14)),
-        "one-question-stuck" => {
-            (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE))
-        }
+        "one-question-stuck" => (Attack { observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE)),
         "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
-        "late-member" => (Attack { version: 4, style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
+        "late-member" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
         "late-unlock" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LateUnlock),
         "skipped-at-loss" => {
             (Attack { style: Style::ClusterNumbered, keys_by_task: true, ..usual }, Outage::LostMajority(3))
         }
         "response-window" => (Attack { deadline: Some(3 * MINUTE), ..usual }, Outage::WindowMissed),
-        "too-many-waiting" => (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Overflow),
         LEADER_WITHOUT_STAKE => (Attack::scripted(Policy::Sticky), Outage::LeaderWithoutStake),
         HOUR_AT_200_MS => (usual, Outage::Blackout(60 * MINUTE)),
         _ => return None,
@@ -122,7 +112,6 @@ pub fn draw(dice: &Dice, style: Option<Style>) -> (Attack, Vec<Outage>) {
         observes: dice.once_in(3),
         retention: if dice.once_in(2) { 8 } else { 1024 },
         deadline: dice.once_in(6).then_some(2 * MINUTE),
-        version: if dice.once_in(4) { 4 } else { LEDGER_VERSION },
         ..Attack::honest(style)
     };
     let long = || dice.between(MINUTE, 3 * MINUTE);
@@ -251,15 +240,6 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
         Outage::LateMember => lose_majority(cluster, checker, dice, 3, false, true).await,
         Outage::LateUnlock => lose_majority(cluster, checker, dice, 3, false, false).await,
         Outage::WindowMissed => miss_window(cluster, checker).await,
-        Outage::Overflow => {
-            checker.ask(TRAPS, 24).await;
-            let is_below_limit = || {
-                let has_overflown =
-                    |state: &State| state.queue.closed.iter().any(|closed| closed.why == Closing::Overflow);
-                (checker.read(has_overflown) != Some(true)).then(String::new)
-            };
-            until("the waiting questions are bounded", 5 * MINUTE, is_below_limit).await;
-        }
         Outage::LeaderWithoutStake => {
             let Some(leader) = leader(cluster) else { untested("somebody leads") };
             let others = || cluster.operators.iter().map(|other| other.number).filter(|other| *other != leader).take(3);

@@ -23,8 +23,8 @@ use crate::storm::{
     Acknowledged, break_links_for_long, check_events, cut_link, finish_one, isolate, leader, recover, request,
 };
 use crate::{
-    failover, halts, neighbour, observations, ports, publishers, rollouts, settings, slow_links, statements, tables,
-    votes,
+    failover, halts, neighbour, observations, old_ledger, ports, publishers, rollouts, settings, slow_links,
+    statements, tables, votes,
 };
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
@@ -68,7 +68,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("thresholds-step-by-step", |cluster| settings::step_by_step(cluster).boxed()),
     ("two-proposals", |cluster| settings::two_proposals(cluster).boxed()),
     ("settings-of-a-liar", |cluster| settings::of_byzantine_member(cluster).boxed()),
-    ("upgrade-while-away", |cluster| settings::upgrade_while_away(cluster).boxed()),
+    ("old-ledger", |cluster| old_ledger::raise(cluster).boxed()),
     ("publisher-removed", |cluster| settings::publisher_removed(cluster).boxed()),
     ("publisher-threshold-lowered", |cluster| publishers::threshold_lowered(cluster).boxed()),
     ("activation-with-a-member-down", |cluster| rollouts::member_down(cluster).boxed()),

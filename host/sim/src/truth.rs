@@ -128,7 +128,9 @@ impl History {
             (thresholds.all(|(now, before)| *now > 50 && now + 10 >= *before), "thresholds fall slowly"),
             // A node that has just started is only observed after a short delay.
             (
-                revision == 1 || Duration::from_millis(now + 2000 - since) >= SETTINGS_DELAY,
+                revision == 1
+                    || !before.rules().is_runnable()
+                    || Duration::from_millis(now + 2000 - since) >= SETTINGS_DELAY,
                 "settings rest after a change",
             ),
         ];
@@ -145,6 +147,11 @@ impl Truth {
 
     pub fn capture(&self) {
         self.0.lock().is_captured = true;
+    }
+
+    /// Lets the run replace the settings of the current revision.
+    pub fn forget_settings(&self) {
+        self.0.lock().settings.clear();
     }
 
     pub fn is_captured(&self) -> bool {
@@ -357,21 +364,15 @@ fn violated_invariant(state: &State, is_attacked: bool) -> Option<&'static str> 
         state.tasks.iter().filter(|(_, task)| !task.is_live()).map(|(index, _)| *index).collect();
     let unsettled: BTreeSet<TaskIndex> =
         state.tasks.iter().filter(|(_, task)| task.is_unsettled()).map(|(index, _)| *index).collect();
-    let is_durable = state.rules().has_durable_questions();
     let durable = &state.queue.durable;
     let positions = [durable.floor, durable.sweep, state.queue.cursor];
     // A waiting task may lose its set, and may then be closed without it.
-    let mut with_sets = state.tasks.values().filter(|task| !is_durable || task.is_live());
+    let mut with_sets = state.tasks.values().filter(|task| task.is_live());
     let rules = [
         // The voters reopen a task with a false certificate, even beyond the limit of open tasks.
         (is_attacked || state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
         (ended.len() == state.ended.len(), "a task is twice in the list of ended ones"),
         (ended == closed, "the list of ended tasks is not that of the closed ones"),
-        // From version 5, an ended task stays until the voters have verified it.
-        (
-            is_durable || ended.len() <= settings.retention as usize + settings.max_waiting(),
-            "too many ended tasks are kept",
-        ),
         (state.queue.marks.len() <= settings.max_marks(), "too many events are marked"),
         (positions.into_iter().flatten().is_sorted(), "floor, sweep and cursor are out of order"),
         (durable.declined.len() <= settings.max_declined(), "too many declined questions are kept"),

@@ -445,9 +445,8 @@ fn a_byzantine_member_cannot_force_settings_by_upgrade_or_forgery() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test scenarios`"]
-fn long_a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() {
-    passes("upgrade-while-away");
+fn an_old_ledger_is_raised_before_anything_is_signed_and_its_responses_still_count() {
+    passes("old-ledger");
 }
 
 #[test]
@@ -457,7 +456,7 @@ fn a_waiting_version_of_a_removed_publisher_does_not_become_active() {
 
 #[test]
 fn nodes_demand_their_own_number_of_publishers_although_a_majority_lowers_it() {
-    // Odd seeds on the newest ledger version have three publishers.
+    // Odd seeds have three publishers.
     passes_with(&["--seed", "3", "--scenario", "publisher-threshold-lowered"]);
 }
 
@@ -541,12 +540,6 @@ fn no_invented_request_is_answered() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
-fn long_no_invented_request_is_answered_on_version_2() {
-    passes("invented-requests-on-version-2");
-}
-
-#[test]
-#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_operator_signs_two_tasks_of_one_event() {
     passes("events-twice");
 }
@@ -555,7 +548,6 @@ fn long_no_operator_signs_two_tasks_of_one_event() {
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_that_marks_its_successors_down_is_replaced() {
     passes("successors-marked-down");
-    passes("successors-marked-down-on-version-2");
 }
 
 #[test]
@@ -594,7 +586,6 @@ fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
     passes("questions-skipped");
     passes("questions-planned");
     passes("answers-reused");
-    passes("answers-reused-on-version-4");
     passes("numbers-reused");
     passes("closed-as-answered");
 }
@@ -617,9 +608,7 @@ fn extra_long_questions_outlast_an_outage_until_their_deadline() {
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_failing_questions_starve_no_others_and_keep_their_tasks() {
     passes("questions-that-trap");
-    passes("questions-that-trap-on-version-4");
     passes("one-question-stuck");
-    passes("too-many-waiting");
 }
 
 #[test]
@@ -875,15 +864,13 @@ fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
-fn long_a_fix_rescues_questions_from_before_an_upgrade_or_outage() {
-    passes("fix-after-upgrade");
+fn long_a_fix_rescues_questions_from_before_an_outage() {
     passes("fix-after-outage");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
-fn long_a_fix_rescues_declined_questions_behind_the_floor_or_without_their_tasks() {
-    passes("fix-is-answered-after-upgrade");
+fn long_a_fix_rescues_declined_questions_without_their_tasks() {
     passes("fix-broken-fix-after-eviction");
 }
 
@@ -910,7 +897,7 @@ fn long_a_half_signed_answer_completes_under_its_former_bundle_without_an_unlock
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
-    for scenario in ["unlock-digest", "unlock-after-upgrade", "unlock-response", "guard-lost"] {
+    for scenario in ["unlock-digest", "unlock-response", "guard-lost"] {
         let (passed, last) = run(&["--scenario", scenario]);
         assert!(passed && !last[0].contains(" 0 needed an unlock"), "{scenario}: {last:?}");
     }
@@ -940,13 +927,6 @@ fn long_a_seed_with_changes_is_deterministic() {
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_loses_no_question_by_forging_attempts() {
     passes_with_ecdsa(&["--scenario", "attempts-forged"]);
-}
-
-#[test]
-#[ignore = "takes minutes: `cargo xtask test scenarios`"]
-fn extra_long_a_leader_cannot_skip_a_question_on_version_4() {
-    passes("questions-skipped-on-version-4");
-    passes("closed-as-answered-on-version-4");
 }
 
 #[test]

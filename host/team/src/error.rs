@@ -183,6 +183,9 @@ pub enum TeamError {
     /// The contract would refuse the answers of a cluster with these settings.
     #[error("the contract needs {key} = {needed}: correct that key under [cluster], or delete it")]
     ClusterDiffers { key: &'static str, needed: String },
+    /// `[cluster]` has a key that only an existing cluster may have, or `expiry` without `deadline`.
+    #[error("[cluster]: {0}")]
+    ClusterOutdated(String),
     /// The cluster would wait longer for a question's confirmations than the contract accepts its answer. On Ethereum and its
     /// rollups, `"finalized"` takes 19 minutes or more.
     #[error("{0}: lower `confirmations` under [cluster], or let the contract's `responseWindow()` return more")]
@@ -289,6 +292,7 @@ impl TeamError {
             Self::Outdated => "team-outdated",
             Self::Stuck(_) => "team-stuck-transaction",
             Self::NoChannel => "launch-no-channel",
+            Self::ClusterOutdated(_) => "launch-cluster-outdated",
             Self::ClusterRuns { .. } => "launch-cluster-runs",
             Self::Descriptor(error) => error.code(),
         }

@@ -64,7 +64,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Whether the node accepts no inbound connections. Meaningful only from ledger version 4.
+    /// Whether the node accepts no inbound connections.
     #[must_use]
     pub fn is_outbound_only(&self) -> bool {
         self.raft_url == OUTBOUND_RAFT_URL

@@ -50,9 +50,9 @@ pub enum Registry {
     },
     /// See [`RegistryKind::OperatorSet`].
     OperatorSet(TableRegistry),
-    /// See [`RegistryKind::EcdsaOperatorSet`]. Needs ledger version 4.
+    /// See [`RegistryKind::EcdsaOperatorSet`].
     EcdsaOperatorSet(TableRegistry),
-    /// See [`RegistryKind::EcdsaStakeRegistry`]. Needs ledger version 4.
+    /// See [`RegistryKind::EcdsaStakeRegistry`].
     EcdsaStakeRegistry(StakeRegistry),
     /// See [`RegistryKind::OperatorRegistry`]. Encoded as the bare address, for compatibility with data that predates the other kinds.
     #[serde(untagged)]

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
+import {ICertificateChecker} from "../../../contracts/interfaces/ICertificateChecker.sol";
 
 /// @title Records the messages of other chains that the operators have attested
 /// @notice Anybody may bring an attestation: the contract checks the operators' signatures. Before you act on a message,

@@ -103,10 +103,4 @@ impl Response {
         }
         Err(OutsideError::new("http", format!("the service answered with status {}", self.status)))
     }
-
-    /// Kept for plugins written for release 0.2 or earlier. Use `error_for_status()?.body`.
-    #[doc(hidden)]
-    pub fn good(self) -> Result<Vec<u8>, OutsideError> {
-        Ok(self.error_for_status()?.body)
-    }
 }

@@ -122,8 +122,6 @@ pub use avs::Avs;
 pub use chain::Chain;
 pub use codec::Payload;
 pub use error::{ChainError, DirectoryError, OutsideError, Rejection, SourceError, SubmissionError, TaskError};
-#[doc(hidden)]
-pub use observe::most;
 pub use observe::{Integer, Observe, Observed, Question, majority, median, observations_hash, within};
 pub use optional::{ChainEvents, OperatorDirectory, Rotation, TaskSource, TaskSubmission};
 #[doc(hidden)]

@@ -147,12 +147,6 @@ pub fn majority<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Res
     Err(TaskError::Other("no value has more than half of the observers' stake".to_owned()))
 }
 
-/// The earlier name of [`majority`], kept for existing plugins.
-#[doc(hidden)]
-pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
-    majority(seen, value)
-}
-
 /// Returns the [`median`], if more than half of the observers' stake is within `basis_points` of it. 50 basis points are
 /// 0.5 % of the median, so only 0 is near a median of 0.
 ///

@@ -51,7 +51,7 @@ struct Options {
     join: Vec<String>,
     /// Log entries between two snapshots.
     snapshot_every: u64,
-    /// Of the cluster that this node bootstraps. Default: 2, the only version that every release supports.
+    /// Of the cluster that this node bootstraps. Default: the newest.
     ledger_version: Option<u32>,
 }
 
@@ -123,8 +123,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let url: RpcUrl = options.rpc.parse()?;
     let poll = EthereumOptions { poll_interval: Duration::from_millis(100), ..EthereumOptions::default() };
     let chain: Arc<dyn Chain> = Arc::new(EthereumChain::connect(&url, poll, &env).await?);
-    let ledger_version = options.ledger_version.unwrap_or(2);
-    let settings = Settings { ledger_version, confirmations: Some(0), ..Settings::new(options.registry) };
+    let defaults = Settings::new(options.registry);
+    let ledger_version = options.ledger_version.unwrap_or(defaults.ledger_version);
+    let settings = Settings { ledger_version, confirmations: Some(0), ..defaults };
     let entrance = if options.join.is_empty() {
         Entrance::Found { settings: Box::new(settings), start_block: chain.head().await?.block.number }
     } else {

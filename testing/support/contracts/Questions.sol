@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../../../contracts/Batches.sol";
-import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
-import {NotesTables} from "../../../contracts/NotesTables.sol";
+import {Batches} from "../../../contracts/avs/Batches.sol";
+import {ICertificateChecker} from "../../../contracts/interfaces/ICertificateChecker.sol";
+import {NotesTables} from "../../../contracts/avs/NotesTables.sol";
 
 /// @title A service manager for tests, which choose what an answer costs and whether it reverts
 abstract contract Questions is NotesTables {

@@ -81,6 +81,11 @@ pub fn sign_hash(account: &SigningKey, hash: B256) -> Bytes {
     bytes.into()
 }
 
+fn set_mode(settings: &mut Settings, mode: Mode) {
+    settings.rotation.mode = mode;
+    settings.max_open_tasks = if mode == Mode::Leadership { 1 } else { 8 };
+}
+
 impl Sim {
     /// A cluster before its bootstrap.
     pub fn empty() -> Self {
@@ -119,9 +124,19 @@ impl Sim {
 
     /// A cluster of four voters. Operator 0 runs node 1 and leads.
     pub fn new(mode: Mode) -> Self {
+        Self::with(|settings| set_mode(settings, mode))
+    }
+
+    /// Like [`Self::new`], for the ledger's own tests: stored logs replay under the oldest rules.
+    pub fn on_version_2(mode: Mode) -> Self {
+        Self::from_version_2(|settings| set_mode(settings, mode))
+    }
+
+    /// Like [`Self::with`], on version 2 unless `change` names a later one.
+    pub fn from_version_2(change: impl FnOnce(&mut Settings)) -> Self {
         Self::with(|settings| {
-            settings.rotation.mode = mode;
-            settings.max_open_tasks = if mode == Mode::Leadership { 1 } else { 8 };
+            settings.ledger_version = 2;
+            change(settings);
         })
     }
 
@@ -133,8 +148,6 @@ impl Sim {
         let mut sim = Self { epoch, ..Self::empty() };
         let mut settings = Settings::new(Address::repeat_byte(9));
         settings.retention = 8;
-        // Version 2 has the rules that all versions share. Tests of later rules name their version.
-        settings.ledger_version = 2;
         change(&mut settings);
         if settings.registry.kind().is_ecdsa() {
             sim.set = sim.ecdsa_set(block(5));

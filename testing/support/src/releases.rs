@@ -1,4 +1,5 @@
-//! The releases that this checkout must stay compatible with. Every per-release test follows from the list in this file.
+//! The releases whose stored data this checkout must open. Programs must keep working only from the previous one.
+//! Every per-release test follows from the list in this file.
 
 use std::path::PathBuf;
 
@@ -80,19 +81,6 @@ impl Release {
         RELEASES.into_iter().skip_while(move |release| *release != self)
     }
 
-    /// Whether an ignored test runs with this release's programs. A test with `_0_3` in its name runs only with release 0.3, and one
-    /// with `_since_0_3` also with later releases.
-    pub fn runs(self, test: &str) -> bool {
-        RELEASES.into_iter().all(|named| {
-            let version = named.version.replace('.', "_");
-            if test.contains(&format!("_since_{version}")) {
-                named.and_later().any(|release| release == self)
-            } else {
-                named == self || !test.contains(&format!("_{version}"))
-            }
-        })
-    }
-
     /// The folder with the files that the release wrote.
     pub fn frozen(&self) -> PathBuf {
         crate::root().join("testing/releases").join(self.version)
@@ -102,17 +90,4 @@ impl Release {
 /// A program of the [selected](Release::selected) release: `eigenshift`, `member` or `replay`.
 pub fn program(name: &str) -> PathBuf {
     PathBuf::from(std::env::var_os(PROGRAMS_VARIABLE).expect(ADVICE)).join(name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_tests_name_selects_its_releases() {
-        let selected = |test: &str| Vec::from_iter(RELEASES.into_iter().filter(|release| release.runs(test)));
-        assert_eq!(selected("members_answer"), RELEASES);
-        assert_eq!(selected("a_member_of_0_2_halts"), [V0_2]);
-        assert_eq!(selected("members_since_0_3_answer"), RELEASES[2..]);
-    }
 }

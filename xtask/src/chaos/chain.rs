@@ -29,7 +29,7 @@ pub struct Chain {
 impl Chain {
     pub fn start(workspace: &Workspace, program: &Path, folder: &Path) -> Result<Self> {
         let node = ChainNode::start(Anvil::MAINNET_FINALITY, CHAIN_PORT, folder);
-        example::deploy(program, "devnet", node.url());
+        example::deploy(program, node.url());
 
         let artifact = std::fs::read(workspace.plugin("onchain-squares").join("contracts/out/Squares.json"))?;
         let artifact: Value = serde_json::from_slice(&artifact)?;

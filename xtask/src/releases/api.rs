@@ -15,6 +15,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use serde_json::{Value, json};
 
 use super::programs::{self, Libraries};
+use super::removals::Removals;
 use super::signatures;
 
 const SEMVER_CHECKS: Tool = Tool {
@@ -144,9 +145,9 @@ impl Api {
         self.0.pointer_mut(&format!("/index/{id}/{field}"))?.as_array_mut()
     }
 
-    /// Adds an attribute to all items with this promise.
-    fn mark(&mut self, wanted: Option<Promise>, attribute: &Value) {
-        for (id, _) in self.items().iter().filter(|(_, path)| promise(path) == wanted) {
+    /// Adds an attribute to all items with a selected path.
+    fn mark(&mut self, is_selected: impl Fn(&str) -> bool, attribute: &Value) {
+        for (id, _) in self.items().iter().filter(|(_, path)| is_selected(path)) {
             if let Some(attributes) = self.list(id, "attrs") {
                 attributes.push(attribute.clone());
             }
@@ -180,13 +181,13 @@ fn baseline(workspace: &Workspace) -> Result<PathBuf> {
 }
 
 /// Returns the tool's report if `new` breaks a promise of `old`.
-fn compare(tool: &Path, folder: &Path, mut old: Api, mut new: Api) -> Result<Option<String>> {
-    old.mark(None, &json!({ "other": "#[doc(hidden)]" }));
+fn compare(tool: &Path, folder: &Path, removals: &Removals, mut old: Api, mut new: Api) -> Result<Option<String>> {
+    old.mark(|path| promise(path).is_none() || removals.covers(path), &json!({ "other": "#[doc(hidden)]" }));
     let mut check = Command::new(tool);
     // Between 0.x versions, the tool would otherwise allow every break.
     check.args(["semver-checks", "--release-type", "minor", "--color", "never"]);
     for (side, api) in [("baseline", &mut old), ("current", &mut new)] {
-        api.mark(Some(Promise::Growing), &json!("non_exhaustive"));
+        api.mark(|path| promise(path) == Some(Promise::Growing), &json!("non_exhaustive"));
         let path = folder.join(format!("{side}.json"));
         workspace::write_if_changed(&path, &serde_json::to_vec(&api.0)?)?;
         check.arg(format!("--{side}-rustdoc")).arg(path);
@@ -270,8 +271,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
         let exists = items.iter().any(|(_, path)| is_within(path, rule));
         ensure!(exists, "release {} has no {rule}: correct the path in {}", PREVIOUS.version, file!());
     }
-    let found = Vec::from_iter(breaks(&old, &new));
-    ensure!(found.is_empty(), "programs for {} would not compile:\n  {}", PREVIOUS.version, found.join("\n  "));
+    Removals::read(&workspace.root)?.check("programs", breaks(&old, &new).iter().map(String::as_str))?;
     println!("api: the Rust API is compatible with release {}", PREVIOUS.version);
     find_planted_breaks(old, &new)
 }
@@ -281,9 +281,12 @@ pub fn check_with_semver_checks(workspace: &Workspace) -> Result<()> {
     let tool = packages::cargo_tool(workspace, &SEMVER_CHECKS)?;
     let _lock = lock(workspace)?;
     let [baseline, folder] = documents(workspace)?;
+    let removals = Removals::read(&workspace.root)?;
     let mut broken = Vec::new();
     for name in crates() {
-        if let Some(report) = compare(&tool, &folder, Api::read(&baseline, name)?, Api::read(&folder, name)?)? {
+        if let Some(report) =
+            compare(&tool, &folder, &removals, Api::read(&baseline, name)?, Api::read(&folder, name)?)?
+        {
             println!("{report}");
             broken.push(name);
         }
@@ -291,7 +294,7 @@ pub fn check_with_semver_checks(workspace: &Workspace) -> Result<()> {
     ensure!(broken.is_empty(), "programs for {} would not compile with {}", PREVIOUS.version, broken.join(", "));
     let mut old = Api::read(&baseline, "eigenshift_bls")?;
     remove_a_variant(&mut old)?;
-    let report = compare(&tool, &folder, old, Api::read(&folder, "eigenshift_bls")?)?.unwrap_or_default();
+    let report = compare(&tool, &folder, &removals, old, Api::read(&folder, "eigenshift_bls")?)?.unwrap_or_default();
     ensure!(report.contains("enum_variant_added"), "the check misses a planted break\n{report}");
     Ok(())
 }

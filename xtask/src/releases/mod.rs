@@ -4,6 +4,7 @@
 
 pub mod api;
 mod programs;
+mod removals;
 mod signatures;
 pub mod solidity;
 mod surface;
@@ -11,11 +12,12 @@ mod surface;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use eigenshift_testing::releases::{PREVIOUS, PROGRAMS_VARIABLE, RELEASE_VARIABLE, RELEASES, Release};
+use eigenshift_testing::releases::{PREVIOUS, PROGRAMS_VARIABLE, RELEASE_VARIABLE, Release};
 use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use self::programs::Libraries;
+use self::removals::Removals;
 use crate::docs;
 use crate::stages::needs::Need;
 use crate::stages::run::Skipped;
@@ -85,36 +87,24 @@ pub fn prepare_previous(workspace: &Workspace) -> Result<()> {
 
 /// Runs the previous release beside this checkout.
 pub fn previous(workspace: &Workspace) -> Result<()> {
-    mixed(workspace, PREVIOUS, Libraries::Shared)
+    mixed(workspace, Libraries::Shared)
 }
 
-/// The releases that [`older`] runs. That includes the previous one only if [`previous`] has built it with other libraries than its own.
-fn older_releases(workspace: &Workspace) -> impl Iterator<Item = Release> {
-    RELEASES
-        .into_iter()
-        .rev()
-        .filter(|release| *release != PREVIOUS || !programs::has_same_libraries(workspace, *release))
+/// Builds what [`locked`] runs.
+pub fn prepare_locked(workspace: &Workspace) -> Result<()> {
+    programs::find(workspace, PREVIOUS, Libraries::Locked).map(drop)
 }
 
-/// Builds what [`older`] runs.
-pub fn prepare_older(workspace: &Workspace) -> Result<()> {
-    older_releases(workspace).try_for_each(|release| programs::find(workspace, release, Libraries::Locked).map(drop))
+/// Like [`previous`], with exactly the libraries that the release had.
+pub fn locked(workspace: &Workspace) -> Result<()> {
+    mixed(workspace, Libraries::Locked)
 }
 
-/// Runs each release beside this checkout, with exactly the libraries that it was released with. A failure does not stop the others.
-pub fn older(workspace: &Workspace) -> Result<()> {
-    let run = |release: Release| {
-        println!("with release {}:", release.version);
-        mixed(workspace, release, Libraries::Locked).with_context(|| format!("with release {}", release.version))
-    };
-    Vec::from_iter(older_releases(workspace).map(run)).into_iter().collect()
-}
-
-/// Compares the ledger with that of a release on random commands, and runs its nodes beside new ones.
-fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<()> {
-    let programs = programs::find(workspace, release, libraries)?;
-    let options = Options { variables: variables(release, programs), ..Options::default() };
-    Suite::build(workspace)?.run_group(Group::Mixed, |test| release.runs(test), &options)
+/// Compares the ledger with that of the previous release on random commands, and runs its nodes beside new ones.
+fn mixed(workspace: &Workspace, libraries: Libraries) -> Result<()> {
+    let programs = programs::find(workspace, PREVIOUS, libraries)?;
+    let options = Options { variables: variables(PREVIOUS, programs), ..Options::default() };
+    Suite::build(workspace)?.run_group(Group::Mixed, |_| true, &options)
 }
 
 /// Freezes a new release: records its on-disk formats, wire formats and public interface.
@@ -203,55 +193,17 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if this checkout lacks any part of a release's public interface. Also checks the pages that describe it, which need the program.
+/// Fails if this checkout lacks a part of the previous release's public interface that the changelog does not list. Also checks the pages
+/// that describe the interface, which need the program.
 pub fn check_surface(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
     let program = workspace.target().join("debug/eigenshift");
     let pages = docs::complete_pages(&workspace.root, &program)?;
     docs::check_pages(&workspace.root, &pages)?;
     let now = surface::of(&workspace.root, &pages)?;
-    for release in &RELEASES {
-        let path = release.frozen().join("surface.txt");
-        let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let undocumented = offered.lines().filter(|line| !surface::offers(&now, line));
-        let mut gone = Vec::new();
-        for line in undocumented {
-            if !is_hidden_alias(workspace, &program, line)? {
-                gone.push(line);
-            }
-        }
-        ensure!(gone.is_empty(), "users of {} lose:\n  {}", release.version, gone.join("\n  "));
-    }
-    Ok(())
-}
-
-/// Asks the program whether it still accepts a command, flag or argument that the reference omits. `line` is from `surface.txt`, such
-/// as `eigenshift run --config <FILE>`. Every call ends with `--help`, so no command runs.
-fn is_hidden_alias(workspace: &Workspace, program: &Path, line: &str) -> Result<bool> {
-    let Some(line) = line.strip_prefix("eigenshift ") else { return Ok(false) };
-    let words: Vec<&str> = line.split(' ').collect();
-    let (command, argument) =
-        words.split_at(words.iter().take_while(|word| !word.starts_with(['-', '<', '['])).count());
-    let help = |flag: Option<&str>| {
-        let mut child = workspace.child(program, &workspace.root);
-        child.args(command).args(flag).arg("--help").output().context("cannot start eigenshift")
-    };
-    let page = help(None)?;
-    let name = argument.join(" ");
-    // The description follows after two spaces.
-    let lists_it = |line: &str| line.trim_start().split("  ").next() == Some(name.as_str());
-    if page.status.success() && (argument.is_empty() || String::from_utf8_lossy(&page.stdout).lines().any(lists_it)) {
-        return Ok(true);
-    }
-    match *argument {
-        [flag] if flag.starts_with("--") => Ok(help(Some(flag))?.status.success()),
-        // The parser asks for a missing value only if it knows the flag: "a value is required for '--config <FILE>'".
-        [flag, value] if flag.starts_with("--") => {
-            let error = String::from_utf8_lossy(&help(Some(flag))?.stderr).into_owned();
-            Ok(error.contains("a value is required for") && error.contains(&format!(" {value}'")))
-        }
-        _ => Ok(false),
-    }
+    let path = PREVIOUS.frozen().join("surface.txt");
+    let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    Removals::read(&workspace.root)?.check("users", offered.lines().filter(|line| !surface::offers(&now, line)))
 }
 
 #[cfg(test)]
@@ -261,17 +213,13 @@ mod tests {
     /// Cargo compiles only the targets that a manifest lists.
     #[test]
     fn every_frozen_program_is_a_target_of_its_package() {
-        for release in RELEASES {
-            for (sources, name) in
-                SOURCES.iter().filter(|(_, name)| release.frozen().join("sources").join(name).exists())
-            {
-                let path = eigenshift_testing::root().join(sources).with_file_name("Cargo.toml");
-                let manifest = std::fs::read_to_string(&path).unwrap();
-                let target = manifest.split_once(&format!("name = \"{name}-{}\"\n", release.version.replace('.', "-")));
-                let source = target.and_then(|(_, rest)| rest.lines().next()).unwrap_or_default();
-                let frozen = format!("testing/releases/{}/sources/{name}/", release.version);
-                assert!(source.contains(&frozen), "{} has no target for {frozen}", path.display());
-            }
+        for (sources, name) in SOURCES {
+            let path = eigenshift_testing::root().join(sources).with_file_name("Cargo.toml");
+            let manifest = std::fs::read_to_string(&path).unwrap();
+            let target = manifest.split_once(&format!("name = \"{name}-{}\"\n", PREVIOUS.version.replace('.', "-")));
+            let source = target.and_then(|(_, rest)| rest.lines().next()).unwrap_or_default();
+            let frozen = format!("testing/releases/{}/sources/{name}/", PREVIOUS.version);
+            assert!(source.contains(&frozen), "{} has no target for {frozen}", path.display());
         }
     }
 }

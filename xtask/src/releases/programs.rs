@@ -44,7 +44,7 @@ pub fn unpack(workspace: &Workspace, release: Release) -> Result<PathBuf> {
 }
 
 /// Whether this checkout's lock file has all third-party crates of the release's, in the same versions.
-pub fn has_same_libraries(workspace: &Workspace, release: Release) -> bool {
+fn has_same_libraries(workspace: &Workspace, release: Release) -> bool {
     let checksums =
         |lock: &str| BTreeSet::from_iter(lock.lines().filter(|line| line.starts_with("checksum")).map(str::to_owned));
     let theirs =

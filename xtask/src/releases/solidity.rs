@@ -1,7 +1,8 @@
-//! Compares the Solidity library's interface with that of each release, from 0.4 on.
+//! Compares the Solidity library's interface with that of the previous release, and its storage with that of each release from 0.4 on.
 //!
 //! The interface is a set of lines: what callers use (the ABI), what heirs and importers use (paths, internal functions, structs), and
-//! what a proxy keeps (the storage layout). A later release may add lines, but must keep each frozen one.
+//! what a proxy keeps (the storage layout). A later release may add lines. It drops only those that the changelog lists,
+//! and never one about storage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -13,6 +14,8 @@ use eigenshift_testing::releases::V0_4;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, sources};
 use serde_json::{Value, json};
+
+use super::removals::Removals;
 
 /// A release's file with the lines.
 pub const FILE: &str = "contracts.txt";
@@ -57,12 +60,17 @@ pub fn text(workspace: &Workspace, root: &Path) -> Result<String> {
 pub fn check(workspace: &Workspace) -> Result<()> {
     let mut sources = read(&workspace.root)?;
     let now = interface(workspace, sources.clone())?;
+    let removals = Removals::read(&workspace.root)?;
     // Earlier releases have no such file.
     for release in V0_4.and_later() {
         let path = release.frozen().join(FILE);
         let frozen = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let lost: Vec<&str> = frozen.lines().filter(|line| !now.contains(*line)).collect();
-        ensure!(lost.is_empty(), "contracts for release {} lose:\n  {}", release.version, lost.join("\n  "));
+        let lost = frozen.lines().filter(|line| !now.contains(*line));
+        let (moved, lost): (Vec<&str>, Vec<&str>) = lost.partition(|line| line.split(' ').nth(1) == Some("storage"));
+        ensure!(moved.is_empty(), "proxies of release {} lose:\n  {}", release.version, moved.join("\n  "));
+        // The changelog names a file as users import it.
+        let lost = Vec::from_iter(lost.iter().map(|line| line.replacen("contracts/", "eigenshift/", 1)));
+        removals.check("contracts", lost.iter().map(String::as_str))?;
         println!("api: the contracts are compatible with release {}", release.version);
     }
     for [file, text, replacement, _] in PLANTED_BREAKS {
@@ -118,15 +126,9 @@ fn interface(workspace: &Workspace, mut sources: Sources) -> Result<BTreeSet<Str
     let mut inherited = BTreeSet::new();
     for (file, source) in entries(&analyse(workspace, &sources)?, "/sources") {
         let is_definition = |node: &&Value| node.get("name").is_some();
-        let definitions: Vec<&Value> = list(source, "/ast/nodes").filter(is_definition).collect();
-        // A file without definitions keeps an old import path working.
-        let exported = entries(source, "/ast/exportedSymbols").map(|(name, _)| name);
-        let is_own = |name: &&String| definitions.iter().any(|node| word(node, "/name") == name.as_str());
-        for name in exported.filter(|name| definitions.is_empty() || is_own(name)) {
-            lines.insert(format!("{file} exports {name}"));
-        }
-        for node in definitions {
+        for node in list(source, "/ast/nodes").filter(is_definition) {
             let name = word(node, "/name");
+            lines.insert(format!("{file} exports {name}"));
             declarations(name, node, &mut lines);
             if is_set(node, "abstract") {
                 inherited.insert(name.to_owned());

@@ -122,7 +122,7 @@ pub fn offers(surface: &BTreeSet<String>, item: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_testing::releases::V0_3;
+    use eigenshift_testing::releases::PREVIOUS;
 
     use super::*;
 
@@ -140,12 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn the_surface_of_0_3_covers_each_of_its_wit_packages() {
-        let files = interface(&V0_3.frozen()).unwrap();
+    fn the_surface_of_the_previous_release_covers_each_of_its_wit_packages() {
+        let files = interface(&PREVIOUS.frozen()).unwrap();
         for package in ["wit/v0.1/", "wit/observation-v0.1/", "wit/chains-v0.1/", "wit/deps/secrets/"] {
             assert!(files.iter().any(|file| file.starts_with(package)), "{package}");
         }
-        let surface = read(&V0_3.frozen(), "surface.txt").unwrap();
+        let surface = read(&PREVIOUS.frozen(), "surface.txt").unwrap();
         let listed: Vec<&str> = surface.lines().filter(|line| line.starts_with("wit/")).collect();
         assert_eq!(listed, words(&files));
     }

@@ -253,12 +253,12 @@ const STAGES: &[Stage] = {
         ),
         stage(
             Release,
-            "all-releases",
+            "last-release",
             &[Tests, Go],
             MIXED,
-            &[("older-releases", releases::older), ("semver", releases::api::check_with_semver_checks)],
+            &[("locked-release", releases::locked), ("semver", releases::api::check_with_semver_checks)],
         )
-        .prepared_by(("prepare-releases", releases::prepare_older)),
+        .prepared_by(("prepare-locked", releases::prepare_locked)),
         stage(
             Release,
             "scenarios",

@@ -1,4 +1,4 @@
-//! Runs the current example and its frozen copy from each release, and checks that they succeed.
+//! Runs the current example and its frozen copy from the previous release, and checks that they succeed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -21,7 +21,7 @@ fn the_example_succeeds() {
     succeeds(Path::new(EXAMPLE));
 }
 
-test_each_release!(V0_1.., a_program_that_was_written_for_a_release_succeeds);
+test_each_release!(V0_6.., a_program_that_was_written_for_a_release_succeeds);
 
 fn a_program_that_was_written_for_a_release_succeeds(release: Release) {
     succeeds(&Path::new(EXAMPLE).with_file_name(format!("native-callbacks-{}", release.version.replace('.', "-"))));

@@ -71,7 +71,7 @@ pub(super) fn routes() -> Routes<Admin> {
         (status = 200, description = "The number of questions that are now due.", body = Retried),
         (
             status = 422,
-            description = "`unknown-question`: no such question waits, or the ledger version is below 4.",
+            description = "`unknown-question`: no such question waits.",
             body = ErrorBody
         ),
     )
@@ -137,7 +137,7 @@ async fn abandon_before(State(admin): State<Admin>, path: AvsPath, body: Body) -
         (status = 200, description = "The questions, with their old and new answers.", body = Unlocked),
         (
             status = 422,
-            description = "`unknown-question`: there is nothing to unlock, or the ledger version is below 5.",
+            description = "`unknown-question`: there is nothing to unlock.",
             body = ErrorBody
         ),
     )

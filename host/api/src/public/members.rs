@@ -53,7 +53,7 @@ impl From<Rejection> for ApiError {
 pub(super) async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Challenge> {
     let avs = public.avss.get(&avs?)?;
     let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN_BYTES).await?);
-    // A node of release 0.1 supports ledger version 2, but sends no version in its request.
+    // A request without a version counts as that of the oldest release.
     avs.check_newcomer(request.map_or(2, |request: ChallengeRequest| request.ledger))?;
     Ok(Json(avs.challenge()))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use eigenshift_api::admin::Deployed;
 use eigenshift_engine::avs::join::{Challenge, Joined};
 use eigenshift_engine::evidence::Evidence;
-use eigenshift_engine::status::{AvsStatus, Questions, QuestionsStatus, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_engine::{Ack, Triggered};
 use eigenshift_types::{B256, Certificate};
 use serde::Serialize;
@@ -155,15 +155,6 @@ fn questions() -> Value {
         "groups": [{ "diagnosis": diagnosis, "count": 1, "oldest": "9:0", "oldest_age_seconds": 70 }],
         "needed_operators": [{ "operator": address(), "questions": 3, "indispensable": 1 }],
     })
-}
-
-#[test]
-fn the_questions_of_release_0_3_are_still_read() {
-    let question = json!({
-        "id": "9:0", "tx": hash(), "age_seconds": 7, "attempts": 1, "is_running": false, "reason": "", "abandoned_by": [],
-    });
-    serde_json::from_value::<Questions>(json!({ "open": [question], "closed": [] })).unwrap();
-    serde_json::from_value::<QuestionsStatus>(json!({ "open": 0, "waiting": 0, "backlog": 0, "oldest": [] })).unwrap();
 }
 
 #[test]

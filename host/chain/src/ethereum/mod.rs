@@ -347,12 +347,6 @@ impl EthereumChain {
         call.block(BlockId::hash_canonical(at)).overrides(changes).await.map_err(simulation_error)
     }
 
-    /// Former name of [`Self::call_with_block_number`].
-    #[doc(hidden)]
-    pub async fn call_as_if(&self, to: Address, data: Bytes, at: B256, number: u64) -> Result<Bytes, Error> {
-        self.call_with_block_number(to, data, at, number).await
-    }
-
     async fn fetch_receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
         let reply: Result<Option<RpcReceipt>, _> =
             self.provider.client().request("eth_getTransactionReceipt", (tx,)).await;

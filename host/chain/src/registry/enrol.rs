@@ -136,12 +136,6 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    /// Former name of [`Self::registration_status`].
-    #[doc(hidden)]
-    pub async fn enrolment(&self, operator: Address, quorums: &[u8]) -> Result<RegistrationStatus, Error> {
-        self.registration_status(operator, quorums).await
-    }
-
     /// The transaction that makes the account an operator of EigenLayer.
     #[must_use]
     pub fn become_operator(&self, metadata_uri: &str) -> TransactionRequest {
@@ -224,7 +218,3 @@ pub(super) fn become_operator(delegation: Address, metadata_uri: &str) -> Transa
 fn sets(quorums: &[u8]) -> Vec<u32> {
     quorums.iter().map(|quorum| u32::from(*quorum)).collect()
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{QuorumStatus as QuorumEnrolment, RegistrationStatus as Enrolment};

@@ -105,12 +105,6 @@ impl<'a> OperatorSetContracts<'a> {
         })
     }
 
-    /// Former name of [`Self::registration_status`].
-    #[doc(hidden)]
-    pub async fn enrolment(&self, chain: &dyn Chain, operator: Address) -> Result<RegistrationStatus, Error> {
-        self.registration_status(chain, operator).await
-    }
-
     /// Fails if the AVS has configured its set for keys of the other scheme.
     pub async fn check_scheme(&self, is_ecdsa: bool) -> Result<(), Error> {
         match self.curve_type().await? {
@@ -251,7 +245,3 @@ fn key_data(key: &ContractKey, public: &PublicKey) -> Bytes {
         _ => Bytes::from([key.encode().to_vec(), public.encode().to_vec()].concat()),
     }
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{OperatorSetContracts as SetContracts, RegistrationStatus as Enrolment};

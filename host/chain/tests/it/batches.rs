@@ -1,4 +1,4 @@
-//! Tests `contracts/Batches.sol` through the price oracle and a test contract, with signatures that EigenLayer's stake registry checks.
+//! Tests `contracts/avs/Batches.sol` through the price oracle and a test contract, with signatures that EigenLayer's stake registry checks.
 
 use alloy_primitives::aliases::U80;
 use alloy_primitives::{Address, B256, Bytes, I256, U256, keccak256};

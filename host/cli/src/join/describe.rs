@@ -67,7 +67,6 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
     let pulled = Client::for_command(&env, source, args.credentials)?.pull(source).await?;
     let publisher_threshold = status.publishers().threshold;
     block_in_place(|| pulled.release.verify_threshold(&status.service, &settings.publishers, publisher_threshold))?;
-    pulled.release.check_format(settings.rules())?;
     if channel.as_ref().is_some_and(|channel| pulled.pinned.to_string().starts_with(&format!("{channel}#"))) {
         eprintln!("warning: the next release replaces the pinned file: add --plugin with a URL for this version only");
     }

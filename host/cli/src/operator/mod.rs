@@ -40,7 +40,6 @@ pub enum OperatorCommand {
     /// Shows everything first. Safe to repeat: it does only what is missing.
     Sign(sign::SignArgs),
     /// Write this node's join authorization for your wallet to sign, or add the signature to it.
-    #[command(alias = "statement")]
     Authorize(authorize::AuthorizeArgs),
     /// Deregister from the AVS. With EigenLayer's middleware, --quorums deregisters from the given quorums only.
     Deregister {

@@ -10,13 +10,11 @@ use eigenshift_engine::status::{AvsStatus, BundlesStatus};
 use eigenshift_env::Env;
 use eigenshift_ledger::command::activation_hash;
 use eigenshift_node::plugins::stored_bundle;
+use eigenshift_plugin::Import;
 use eigenshift_plugin::files::NoRelease;
-use eigenshift_plugin::manifest::Trigger;
-use eigenshift_plugin::{Import, Manifest};
 use eigenshift_release::{Publication, Release, ReleaseError, Shadow, Source, SourceError, Standing};
 use eigenshift_service::check::limit_warnings;
 use eigenshift_service::config::edit;
-use eigenshift_service::releases;
 use eigenshift_types::{AvsId, B256};
 use tokio::task::block_in_place;
 
@@ -117,9 +115,6 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     }
     let deployed: Deployed = node.admin()?.post_bytes(&path, release.bundle.to_bytes()).await?;
     println!("proposed {}", deployed.digest);
-    if let Ok(manifest) = Manifest::parse(release.bundle.manifest()) {
-        print_needed_upgrades(&manifest, &status);
-    }
     follow(&members, &rollout::target(&release, None)?, preview, &args.waiting).await
 }
 
@@ -139,36 +134,6 @@ async fn follow(members: &Members, target: &Target, mut preview: Preview, waitin
     warn_of_left_behind(&replies, target.digest);
     println!("it becomes active when enough operators have loaded it: `eigenshift plugin list` shows the progress");
     Ok(())
-}
-
-/// Names the members that are too old for a manifest, and the ledger version that it needs.
-fn print_needed_upgrades(manifest: &Manifest, status: &AvsStatus) {
-    if let Some(old) = releases::members_on_release_0_1(status).filter(|_| manifest.observe.is_some()) {
-        println!(
-            "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
-        );
-    }
-    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), releases::members_before_release_0_3(status)) {
-        println!("releases before 0.3 refuse a plugin with {what}; ask the operators to upgrade node {old}");
-    }
-    let has_chain_events = manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::ChainEvent { .. }));
-    if has_chain_events && status.settings.as_ref().is_some_and(|settings| !settings.rules().allows_source_chains()) {
-        println!(
-            "events of other chains need ledger version 4, so this version waits for `eigenshift cluster upgrade`"
-        );
-    }
-}
-
-/// Returns the first part of a manifest that release 0.2 does not know.
-fn new_in_release_0_3(manifest: &Manifest) -> Option<&'static str> {
-    let has_schedule =
-        manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::Cron { .. } | Trigger::Blocks { .. }));
-    let parts = [
-        (!manifest.chains.is_empty(), "[[chain]]"),
-        (has_schedule, "a cron or blocks trigger"),
-        (manifest.applications.is_some(), "[applications]"),
-    ];
-    parts.into_iter().find(|(is_used, _)| *is_used).map(|(_, what)| what)
 }
 
 fn check_one_key_is_enough(status: &AvsStatus) -> Result<(), PluginError> {
@@ -204,9 +169,6 @@ async fn fetch(args: &DeployArgs) -> Result<Option<Deployment>, CliError> {
     let status = status(&node, &avs).await?;
     let publishers = status.publishers();
     release.verify_threshold(&status.service, &publishers.accounts, publishers.threshold)?;
-    if let Some(settings) = &status.settings {
-        release.check_format(settings.rules())?;
-    }
     let activations = status.bundles.activations;
     match release.standing(activations, status.bundles.active, &status.bundles.former)? {
         Standing::Current => Ok(Some(Deployment { release, node, avs, status })),

@@ -103,14 +103,7 @@ impl FirstRelease {
             if self.has_enough(&release) || release.signers()?.contains(&wallet.address()) {
                 continue;
             }
-            if self.publishers.threshold > 1 {
-                let signature = wallet.sign_hash(release.typed_hash())?;
-                release.add_signature(&signature)?;
-            } else {
-                // Like `plugin release`: every ledger version accepts this format.
-                let service = self.service.clone();
-                release = Release::sign(self.bundle.clone(), service, SEQUENCE, None, |hash| wallet.sign_hash(hash))?;
-            }
+            release.add_signature(&wallet.sign_hash(release.typed_hash())?)?;
         }
         self.save(&release)
     }

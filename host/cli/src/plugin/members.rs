@@ -5,7 +5,6 @@ use std::time::Duration;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::status::{BundlesStatus, FilterStatus, QuestionsStatus};
 use eigenshift_env::Env;
-use eigenshift_ledger::Rules;
 use eigenshift_release::{Descriptor, Publishers};
 use eigenshift_service::replies::choose;
 use eigenshift_types::{Address, AvsId, B256, ClusterId, NodeId, Service};
@@ -41,12 +40,6 @@ impl View {
     pub fn publishers(&self) -> Option<Publishers> {
         Some(Publishers::new(&self.settings.as_ref()?.publishers, self.publisher_threshold.unwrap_or(1)))
     }
-
-    /// Whether the cluster's ledger version is too old for releases of format 2.
-    pub fn refuses_typed_releases(&self) -> bool {
-        let version = self.settings.as_ref().and_then(|settings| settings.ledger_version);
-        version.is_some_and(|version| !Rules::of(version).allows_publisher_thresholds())
-    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -70,7 +63,6 @@ pub(crate) struct MemberView {
 #[derive(Debug, Deserialize)]
 pub(crate) struct SettingsView {
     pub publishers: Vec<Address>,
-    pub ledger_version: Option<u32>,
     pub rotation: Option<RotationView>,
 }
 

@@ -93,9 +93,8 @@ fn continued(checkpoint: u64) -> String {
 
 fn reopened(QuestionsStatus { open, declined, waiting_triggers, sweep, .. }: &QuestionsStatus) -> Option<String> {
     let Some(sweep) = sweep else {
-        return (*open > 0).then(|| {
-            format!("open questions: {open}; without ledger version 5 and a deadline, their tasks keep the old version")
-        });
+        return (*open > 0)
+            .then(|| format!("open questions: {open}; without a deadline, their tasks keep the old version"));
     };
     Some(format!(
         "questions that this version will reopen: {} ({open} open, {declined} declined, {waiting_triggers} slots and \

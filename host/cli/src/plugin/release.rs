@@ -9,11 +9,10 @@ use clap::Args;
 use eigenshift_chain::Wallet;
 use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_config::{number_parser, parse_address};
-use eigenshift_ledger::Rules;
 use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
 use eigenshift_plugin::Manifest;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
-use eigenshift_release::{Descriptor, Publishers, Release, ReleaseError, Shadow, Source};
+use eigenshift_release::{Descriptor, Publishers, Release, Shadow, Source};
 use eigenshift_service::keys::{self, KeyError};
 use eigenshift_service::replies::most_common;
 use eigenshift_types::{Address, AvsId, Service};
@@ -61,7 +60,7 @@ pub struct ReleaseArgs {
     #[command(flatten)]
     password: PasswordArgs,
     /// Write the release without signatures, and beside it the EIP-712 data for a hardware wallet or a KMS. `eigenshift plugin sign` adds
-    /// the signatures. The cluster needs ledger version 5.
+    /// the signatures.
     #[arg(long)]
     unsigned: bool,
     #[command(flatten)]
@@ -120,8 +119,6 @@ struct Destination {
     sequence: u64,
     /// Who may sign. None if neither a descriptor nor a member says.
     publishers: Option<Publishers>,
-    /// Whether a member reports a ledger version without format 2.
-    refuses_typed: bool,
     deployment: Deployment,
     /// The active version's schema, as each member reports it.
     active: Vec<Former>,
@@ -133,8 +130,7 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let shadow = args.shadow.checked()?;
     artifact::check_replaceable(&args.out)?;
     let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
-    let Destination { service, sequence, publishers, refuses_typed, deployment, active, permitted } =
-        destination(args).await?;
+    let Destination { service, sequence, publishers, deployment, active, permitted } = destination(args).await?;
     let earlier = Source::File(args.out.clone());
     let former = Former::or_release(active, &earlier, &service, &args.registry);
     args.schema.check(&bundle, sequence, former).await?;
@@ -153,9 +149,6 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
         block_in_place(|| artifact::write(&args.out, &release.encode()))?;
         println!("wrote {}; whoever has this file can have it proposed", args.out.display());
         return Ok(());
-    }
-    if refuses_typed {
-        logs::warn(&ReleaseError::NeedsUpgrade.to_string());
     }
     let mut release = Release::unsigned(bundle, service, sequence, shadow);
     if let Some(wallet) = wallet {
@@ -224,7 +217,6 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
             service,
             sequence,
             publishers: None,
-            refuses_typed: false,
             deployment: Deployment::default(),
             active: Vec::new(),
             permitted: Vec::new(),
@@ -248,18 +240,16 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     let service = descriptor.service();
     let deployment = replies.views.iter().find_map(|(_, view)| cluster_limits(view)).unwrap_or_default();
     let publishers = Some(current_publishers(&descriptor, &replies));
-    let refuses_typed = replies.views.iter().any(|(_, view)| view.refuses_typed_releases());
     let reported = replies.views.iter().map(|(_, view)| &view.bundles.permissions).filter(|list| !list.is_empty());
     let reported: Vec<_> = reported.cloned().collect();
     let permitted = most_common(&reported).cloned().unwrap_or_default();
     let active = Former::of_members(&replies);
-    Ok(Destination { service, sequence, publishers, refuses_typed, deployment, active, permitted })
+    Ok(Destination { service, sequence, publishers, deployment, active, permitted })
 }
 
 fn cluster_limits(view: &View) -> Option<Deployment> {
     let settings = view.settings.as_ref()?;
     Some(Deployment {
-        refuses_long_calls: !Rules::of(settings.ledger_version?).allows_long_calls(),
         deadline: view.questions.deadline_ms.map(Duration::from_millis),
         rotates_leadership: settings.rotation.as_ref()?.mode == "leadership",
         ..Deployment::default()

@@ -57,8 +57,7 @@ pub(super) fn target(release: &Release, expected: Option<&Service>) -> Result<Ta
     let signers = release.signers()?;
     // Only the cluster knows its current publishers.
     release.verify(expected.unwrap_or(&release.service), &signers)?;
-    let is_typed = release.publication.is_typed();
-    Ok(Target { digest: release.bundle.digest(), sequence: release.publication.sequence, signers, is_typed })
+    Ok(Target { digest: release.bundle.digest(), sequence: release.publication.sequence, signers })
 }
 
 pub(super) async fn rollout(args: &RolloutArgs) -> Result<(), CliError> {
@@ -103,7 +102,7 @@ async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), Cl
     println!("member    {}", excerpt(url));
     println!("active    {}  {} activations so far", bundles.active, bundles.activations);
     for proposal in bundles.proposed.iter().take(MAX_PROPOSALS) {
-        println!("proposed  {}  {}", proposal.digest, verdict::progress(view, proposal));
+        println!("proposed  {}  {}", proposal.digest, excerpt(&proposal.progress()));
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(super) struct SchemaArgs {
 
 /// The schema of a version that is being replaced.
 pub(super) struct Former {
-    /// See [`EmbeddedSchema`]. None if the plugin or its node is of release 0.4.
+    /// See [`EmbeddedSchema`]. None if the plugin is of release 0.4.
     fields: Option<String>,
     /// A node truncates it.
     described: String,

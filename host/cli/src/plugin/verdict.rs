@@ -1,6 +1,5 @@
 //! Decides from the members' replies whether a rollout has ended, and says who is missing. Does no I/O.
 
-use eigenshift_engine::status::ProposedStatus;
 use eigenshift_ledger::publishers::Shortfall;
 use eigenshift_release::ReleaseError;
 use eigenshift_types::{Address, B256};
@@ -14,14 +13,12 @@ pub(super) struct Target {
     pub sequence: u64,
     /// Empty if the version is known only from its proposal.
     pub signers: Vec<Address>,
-    /// Whether its release has format 2.
-    pub is_typed: bool,
 }
 
 impl Target {
     /// A version that is known only from its proposal.
     pub(super) const fn proposed(digest: B256, sequence: u64) -> Self {
-        Self { digest, sequence, signers: Vec::new(), is_typed: false }
+        Self { digest, sequence, signers: Vec::new() }
     }
 }
 
@@ -57,38 +54,24 @@ fn of_member(target: &Target, view: &View) -> Verdict {
         Verdict::Active
     } else if activations == target.sequence {
         Verdict::Pending
-    } else if bundles.rolled_back.contains(&target.digest) || looks_rolled_back(target, view) {
+    } else if bundles.rolled_back.contains(&target.digest) {
         Verdict::RolledBack { activations }
     } else {
         Verdict::Stale { activations }
     }
 }
 
-/// Members of 0.2 do not list rolled-back bundles. A rollback is a second activation, and moves the failed bundle to the front of
-/// `former`. The oldest version is there too if two others have followed it, and then `former` has grown with each activation.
-fn looks_rolled_back(target: &Target, view: &View) -> bool {
-    let bundles = &view.bundles;
-    bundles.former.first() == Some(&target.digest)
-        && bundles.activations.saturating_sub(target.sequence) >= 2
-        && (bundles.former.len() as u64) < bundles.activations
-}
-
-/// Says why the target is not active yet, as printable text. Uses the member that knows most.
+/// Says why the target is not active yet, as printable text.
 pub(super) fn obstacle(target: &Target, views: &[&View]) -> Option<String> {
     let pending = || views.iter().copied().filter(|view| of_member(target, view) == Verdict::Pending);
-    let proposals = pending().filter_map(|view| {
-        Some((view, view.bundles.proposed.iter().find(|proposal| proposal.digest == target.digest)?))
-    });
-    if let Some((view, proposal)) = proposals.max_by_key(|(_, proposal)| !proposal.members.is_empty()) {
-        return Some(progress(view, proposal));
+    let mut proposals = pending().flat_map(|view| &view.bundles.proposed);
+    if let Some(proposal) = proposals.find(|proposal| proposal.digest == target.digest) {
+        return Some(excerpt(&proposal.progress()));
     }
     let view = pending().max_by_key(|view| view.bundles.activations)?;
     let activations = view.bundles.activations;
     if activations < target.sequence {
         return Some(format!("it has sequence {}, but a member reports {activations} activations", target.sequence));
-    }
-    if target.is_typed && view.refuses_typed_releases() {
-        return Some(ReleaseError::NeedsUpgrade.to_string());
     }
     let publishers = view.publishers().filter(|_| !target.signers.is_empty());
     if let Some(shortfall) = publishers.and_then(|publishers| publishers.check(&target.signers).err()) {
@@ -108,24 +91,6 @@ pub(super) fn obstacle(target: &Target, views: &[&View]) -> Option<String> {
     })
 }
 
-/// Says who is ready for a proposed version, who is missing and why, as printable text.
-pub(super) fn progress(view: &View, proposal: &ProposedStatus) -> String {
-    if !proposal.members.is_empty() {
-        return excerpt(&proposal.progress());
-    }
-    // Members of 0.2 report only who is ready and who refuses.
-    let mut parts = vec![format!("{} of {} members are ready", proposal.ready.len(), view.members.len())];
-    for member in view.members.iter().filter(|member| !proposal.ready.contains(&member.node)) {
-        let node = member.node;
-        parts.push(match proposal.refused.get(&node) {
-            Some(why) => format!("node {node} refuses it: {why}"),
-            None if member.down => format!("node {node} is down"),
-            None => format!("node {node} has not reported; its operator may have to approve the version"),
-        });
-    }
-    excerpt(&parts.join("; "))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -138,7 +103,7 @@ mod tests {
     const TARGET: Target = Target::proposed(NEW, 1);
     const PUBLISHER: Address = Address::repeat_byte(7);
 
-    /// A status with the fields of 0.2, and `more` among those of its bundles.
+    /// A status with `more` among the fields of its bundles.
     fn view(active: B256, activations: u64, more: &Value) -> View {
         let mut status = json!({
             "service": { "avs": "oracle", "chain_id": 1, "service_manager": Address::ZERO },
@@ -170,7 +135,6 @@ mod tests {
             (OTHER, 2, json!({ "former": [OLD] }), Verdict::Stale { activations: 2 }),
             (OTHER, 3, json!({ "former": [OLD, NEW] }), Verdict::Stale { activations: 3 }),
             (OLD, 3, json!({ "former": [OTHER, NEW], "rolled_back": [NEW] }), Verdict::RolledBack { activations: 3 }),
-            (OLD, 3, json!({ "former": [NEW, OTHER] }), Verdict::RolledBack { activations: 3 }),
         ] {
             assert_eq!(decide(&TARGET, &[&view(active, activations, &more)]), verdict, "{activations} {more}");
         }
@@ -185,15 +149,6 @@ mod tests {
         assert_eq!(decide(&TARGET, &[&active, &pending]), Verdict::Pending);
         assert_eq!(decide(&TARGET, &[&stale, &pending, &pending]), Verdict::Pending);
         assert_eq!(decide(&TARGET, &[&stale, &active, &active]), Verdict::Active);
-    }
-
-    #[test]
-    fn the_obstacle_names_who_is_missing_although_the_member_is_of_0_2() {
-        let proposal = json!({ "digest": NEW, "by": 1, "ready": [1], "refused": { "5": "no\u{1b}[2J" } });
-        let said = obstacle(&TARGET, &[&view(OLD, 1, &json!({ "proposed": [proposal] }))]).unwrap();
-        for part in ["1 of 4 members", "node 5 refuses it: no\\u{1b}[2J", "node 7 has not reported", "node 9 is down"] {
-            assert!(said.contains(part), "{said}");
-        }
     }
 
     #[test]

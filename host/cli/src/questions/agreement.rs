@@ -14,11 +14,6 @@ pub(super) trait Reply: Serialize {
     fn facts(&self) -> Value;
 
     fn diagnoses(&mut self) -> Vec<&mut Diagnosis>;
-
-    /// Whether the member's release makes no diagnoses.
-    fn is_outdated(&self) -> bool {
-        false
-    }
 }
 
 impl Reply for Questions {
@@ -32,10 +27,6 @@ impl Reply for Questions {
         let questions = self.open.iter_mut().chain(&mut self.summary.oldest).filter_map(|it| it.diagnosis.as_mut());
         let triggers = self.triggers.iter_mut().filter_map(|it| it.diagnosis.as_mut());
         groups.chain(questions).chain(triggers).collect()
-    }
-
-    fn is_outdated(&self) -> bool {
-        self.summary.headline.is_none()
     }
 }
 
@@ -144,13 +135,8 @@ fn most_typical<T: Serialize>(replies: &[(String, T)]) -> Option<usize> {
 pub(super) fn choose<T: Reply>(
     mut replies: Vec<(String, T)>,
     listed: usize,
-    mut failures: Vec<String>,
+    failures: Vec<String>,
 ) -> Option<(T, Agreement)> {
-    if replies.iter().any(|(_, reply)| !reply.is_outdated()) {
-        let outdated = replies.iter().filter(|(_, reply)| reply.is_outdated());
-        failures.extend(outdated.map(|(url, _)| excerpt(&format!("{url} runs an older release"))));
-        replies.retain(|(_, reply)| !reply.is_outdated());
-    }
     for (_, reply) in &mut replies {
         reply.diagnoses().into_iter().for_each(distrust);
     }

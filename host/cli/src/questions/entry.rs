@@ -90,7 +90,7 @@ async fn get(args: GetArgs) -> Result<(), CliError> {
             Err(error) => refusal = Some(error),
         }
     }
-    // Members of release 0.5 agree on an entry without decoding it.
+    // A member that has not loaded the plugin agrees on an entry without decoding it.
     let undecoded = |entry: &StateProof| StateProof { decoded_key: None, decoded_value: None, ..entry.clone() };
     let proofs: Vec<StateProof> = entries.iter().map(undecoded).collect();
     // A member can invent a root with a matching proof, but the contract refuses that.

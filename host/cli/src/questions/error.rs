@@ -12,9 +12,6 @@ pub(crate) enum LookupError {
          the AVS's chain, and run this in the plugin's project:\n{replay}"
     )]
     UnknownQuestion { name: String, members: String, start: String, replay: String },
-    /// The members that replied run release 0.3 or earlier, which has no search.
-    #[error("searching needs a node of release 0.4 or later: omit --search, --cause and --offset")]
-    NoSearch,
 }
 
 impl LookupError {
@@ -22,7 +19,6 @@ impl LookupError {
     pub(crate) const fn code(&self) -> &'static str {
         match self {
             Self::UnknownQuestion { .. } => "question-not-found",
-            Self::NoSearch => "search-unsupported",
         }
     }
 }

@@ -5,15 +5,14 @@ use eigenshift_engine::avs::questions::Lookup;
 use eigenshift_engine::status::{Explanation, QuestionRow};
 use eigenshift_release::Descriptor;
 use eigenshift_types::B256;
-use futures::future::join_all;
 use serde_json::json;
 
 use super::agreement::Agreement;
 use super::error::LookupError;
 use super::name::parse_lookup;
 use super::replay::Replay;
-use super::source::{QuestionSourceArgs, Source, is_unsupported};
-use super::{json, legacy, story};
+use super::source::{QuestionSourceArgs, Source};
+use super::{json, story};
 use crate::CliError;
 
 #[derive(Args, Debug)]
@@ -44,13 +43,7 @@ pub(crate) async fn row_of(descriptor: &Descriptor, tx: B256) -> Option<Question
 pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
     let subject = args.question;
     let source = Source::open(&args.source).await?;
-    let mut attempts = source.ask::<Explanation>(&route(subject)).await;
-    let is_legacy = is_unsupported(&attempts);
-    if is_legacy {
-        let replies = source.members.iter().map(|(url, view)| legacy::explain(&source, url, view, subject));
-        let replies = join_all(replies).await;
-        attempts = source.members.iter().map(|(url, _)| url.clone()).zip(replies).collect();
-    }
+    let attempts = source.ask::<Explanation>(&route(subject)).await;
     let (Explanation { story, others }, agreement) = source.choose(attempts)?;
     let source_chains = source.source_chains();
     let has_state = source.members.iter().any(|(_, view)| view.state.is_some());
@@ -72,9 +65,6 @@ pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
         return Ok(());
     }
     println!("{}", story::tell(&story, &others).join("\n"));
-    if is_legacy {
-        println!("\nnodes of release 0.3 report neither a diagnosis nor earlier attempts");
-    }
     if let Some(agreement) = agreement {
         println!("\n{}", agreement.lines().join("\n"));
     }

@@ -8,8 +8,7 @@ use eigenshift_engine::status::{Cause, QuestionPage, Questions, WaitingTrigger};
 use eigenshift_service::diagnosis::{excerpt, title};
 use serde_json::json;
 
-use super::error::LookupError;
-use super::source::{QuestionSourceArgs, Source, is_unsupported};
+use super::source::{QuestionSourceArgs, Source};
 use super::{json, story, summary};
 use crate::CliError;
 
@@ -66,9 +65,6 @@ pub(super) async fn run(args: &QuestionsArgs) -> Result<(), CliError> {
     let source = Source::open(&args.source).await?;
     let agreement = if let Some(query) = args.query() {
         let attempts = source.ask::<QuestionPage>(&format!("questions/search?{query}")).await;
-        if is_unsupported(&attempts) {
-            return Err(LookupError::NoSearch.into());
-        }
         let (page, agreement) = source.choose(attempts)?;
         if args.json {
             json::print(&json!({ "rows": page.rows, "total": page.total, "members": agreement }));
@@ -120,7 +116,7 @@ fn print_overview(questions: &Questions) {
         format!("question {:<14} transaction {}; {}{request}", excerpt(&it.id), it.tx, excerpt(&it.reason))
     });
     print_list(lines, declined.len());
-    // A declined question is closed too, and nodes of release 0.4 list each of its closings.
+    // A declined question is closed too.
     let mut listed: BTreeSet<_> = declined.iter().map(|it| (&it.id, it.tx)).collect();
     let closed: Vec<_> = closed.iter().rev().filter(|&it| listed.insert((&it.id, it.tx))).collect();
     if !closed.is_empty() || !closed_triggers.is_empty() {

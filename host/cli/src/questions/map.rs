@@ -55,20 +55,12 @@ impl StateError {
 /// Why one member has not delivered the map.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("it runs a release that cannot list the map; ask another member")]
-    OlderRelease,
     #[error(transparent)]
-    Request(PostError),
+    Request(#[from] PostError),
     #[error("its entries do not match the root; ask another member")]
     OtherEntries,
     #[error("it is too slow; ask another member")]
     TooSlow,
-}
-
-impl From<PostError> for Failure {
-    fn from(error: PostError) -> Self {
-        if is_refusal(&error, "unknown-path") { Self::OlderRelease } else { Self::Request(error) }
-    }
 }
 
 fn is_refusal(error: &PostError, wanted: &str) -> bool {

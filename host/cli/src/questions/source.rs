@@ -112,7 +112,6 @@ impl Source {
                 Ok(reply) if self.is_own_node => return Ok((reply, None)),
                 Ok(reply) => replies.push((url, reply)),
                 Err(error) if self.is_own_node => return Err(CliError::Refused(error)),
-                Err(error) if lacks_route(&error) => failures.push(excerpt(&format!("{url} runs an older release"))),
                 Err(error @ PostError::Refused { .. }) => failures.push(excerpt(&format!("{url}: {error}"))),
                 Err(error) => failures.push(excerpt(&error.to_string())),
             }
@@ -122,7 +121,7 @@ impl Source {
         Ok((reply, Some(agreement)))
     }
 
-    /// The start block that most members report. Nodes of release 0.5 and earlier report none.
+    /// The start block that most members report.
     pub(super) fn start_block(&self) -> Option<u64> {
         let blocks: Vec<u64> = self.members.iter().filter_map(|(_, view)| view.start_block).collect();
         most_common(&blocks).copied()
@@ -134,14 +133,4 @@ impl Source {
         let lists: Vec<Vec<u64>> = self.members.iter().map(|(_, view)| ids(view)).collect();
         most_common(&lists).cloned().unwrap_or_default()
     }
-}
-
-fn lacks_route(error: &PostError) -> bool {
-    matches!(error, PostError::Refused { code, .. } if code == "unknown-path")
-}
-
-/// Whether no member has served a route, and some are too old for it.
-pub(super) fn is_unsupported<T>(attempts: &[Attempt<T>]) -> bool {
-    attempts.iter().all(|(_, result)| result.is_err())
-        && attempts.iter().any(|(_, result)| result.as_ref().is_err_and(lacks_route))
 }

@@ -6,7 +6,7 @@ use eigenshift_service::diagnosis::{describe_group, excerpt, title};
 /// Bounds the output of a malicious member.
 const MAX_GROUPS: usize = 64;
 
-/// Prints the headline, the groups whose cause `is_shown`, and an empty line. Prints nothing for a node of release 0.3.
+/// Prints the headline, the groups whose cause `is_shown`, and an empty line.
 pub(crate) fn print_diagnoses(status: &QuestionsStatus, is_shown: fn(Cause) -> bool) {
     let Some(headline) = &status.headline else { return };
     println!("{}", excerpt(&headline.text));

@@ -39,27 +39,6 @@ fn invalid_arguments_never_show_a_raw_parser_error() {
     assert!(refusals.is_empty(), "{}", refusals.concat());
 }
 
-/// Command lines of earlier releases, and their current form.
-const RENAMED: [(&str, &str); 6] = [
-    ("run --found a --found b", "run --bootstrap a --bootstrap b"),
-    ("avs add a --found", "avs add a --bootstrap"),
-    ("cluster recover --found", "cluster recover --bootstrap"),
-    ("develop --row 2", "devnet --row 2"),
-    ("operator statement a.json --found", "operator authorize a.json --bootstrap"),
-    ("operator statement a.json --signature 0x", "operator authorize a.json --signature 0x"),
-];
-
-#[test]
-fn an_old_name_means_the_same_as_the_new_one() {
-    let parsed = |line: &str| {
-        let words = std::iter::once("eigenshift").chain(line.split(' '));
-        format!("{:?}", <crate::Cli as clap::Parser>::try_parse_from(words).unwrap())
-    };
-    for (old, new) in RENAMED {
-        assert_eq!(parsed(old), parsed(new));
-    }
-}
-
 #[test]
 fn no_help_text_shows_an_old_name() {
     let mut commands = vec![<crate::Cli as clap::CommandFactory>::command()];

@@ -1,17 +1,16 @@
 //! The page *Upgrade and change a cluster*, with four processes that begin as an earlier release and process tasks throughout.
 
-mod ecdsa;
-mod go;
 mod rescue;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_chain::Wallet;
 use eigenshift_engine::status::AvsStatus;
+use eigenshift_ledger::FIRST_RUNNABLE_VERSION;
 use eigenshift_testing::docs::markdown;
 use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{alone, finish};
-use eigenshift_testing::releases::{self, Release, V0_1};
+use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{components, root};
 
@@ -44,16 +43,14 @@ struct Readers {
 }
 
 impl Readers {
-    /// Releases before 0.3 bootstrap on ledger version 2, whatever `ledger_version` is: they do not know the key.
-    async fn with_selected_release(ledger_version: u32) -> Self {
+    /// Starts them with the previous release, on a ledger that is too old for this one.
+    async fn start() -> Self {
         let mut workspace = Workspace::new().await;
         workspace.set_program(&releases::program("eigenshift"));
         workspace.edit(1, |config| {
             let settings = config["avs"][0]["cluster"].as_table_mut().unwrap();
             settings.insert("publishers".to_owned(), vec![account(OLD)].into());
-            if Release::selected().ledger_version >= 4 {
-                settings.insert("ledger-version".to_owned(), ledger_version.into());
-            }
+            settings.insert("ledger-version".to_owned(), (FIRST_RUNNABLE_VERSION - 1).into());
         });
         for number in ALL {
             workspace.set(number, "publishers", vec![account(OLD)]);
@@ -64,10 +61,9 @@ impl Readers {
             std::fs::write(folder.join(name), hex::encode([key; 32])).unwrap();
         }
         // The publisher changes `avs.toml` later. The nodes keep theirs.
+        ALL.iter().for_each(|number| workspace.set(*number, "settings-pause", "1s"));
         ALL.iter().for_each(|number| workspace.save_manifest_again(*number, str::to_owned));
-        let mut cluster = Cluster::start_at(workspace).await;
-        cluster.workspace.set_program(PROGRAM.as_ref());
-        Self { cluster, done: BTreeSet::new(), digest: String::new() }
+        Self { cluster: Cluster::start_at(workspace).await, done: BTreeSet::new(), digest: String::new() }
     }
 
     fn run(&mut self, number: usize, command: &'static str) -> String {
@@ -86,7 +82,8 @@ impl Readers {
         }
     }
 
-    async fn until_ledger_version(&self, version: u32) {
+    async fn until_raised(&self) {
+        let version = FIRST_RUNNABLE_VERSION;
         let is_raised = |status: &AvsStatus| status.settings.as_ref().is_some_and(|now| now.ledger_version == version);
         self.until_all(&format!("the ledger version is {version}"), is_raised).await;
     }
@@ -98,44 +95,9 @@ impl Readers {
     async fn upgrade_node(&mut self, number: usize) {
         self.cluster.ask().await;
         self.stop(number);
-        self.cluster.workspace.set(number, "settings-pause", "1s");
+        self.cluster.workspace.set_program(PROGRAM.as_ref());
         self.cluster.restart(number).await;
         self.cluster.until_healthy(number).await;
-    }
-
-    fn check_doctor_warns_of_version_3(&self) {
-        let said = self.cluster.workspace.command(1, &["doctor"]).out;
-        assert!(said.contains("warn  price-oracle ledger: the cluster has ledger version 3"), "{said}");
-    }
-
-    /// Raises the ledger version from 2 to 4, which has to wait until operator 4 has upgraded from `release`.
-    async fn upgrade_ledger_and_last_node(&mut self, release: Release) {
-        let said = self.run(1, "eigenshift cluster upgrade");
-        assert!(said.contains("run `eigenshift cluster upgrade` again"), "{said}");
-        if release == V0_1 {
-            assert!(said.contains("ledger version: 2 -> 3") && said.contains("release 0.1 cannot"), "{said}");
-            assert!(said.contains("does not support ledger version 3"), "{said}");
-            assert_shown(&page(), "cluster upgrade", &said);
-        } else {
-            self.until_ledger_version(3).await;
-            self.check_doctor_warns_of_version_3();
-            let said = self.run(1, "eigenshift cluster upgrade");
-            assert!(
-                said.contains("ledger version: 3 -> 4") && said.contains("does not support ledger version 4"),
-                "{said}"
-            );
-        }
-        let workspace = &self.cluster.workspace;
-        let waits = async || {
-            workspace.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("supports the version"))
-        };
-        workspace.until("the others wait for the old member", waits).await;
-        self.upgrade_node(4).await;
-        if release == V0_1 {
-            self.until_ledger_version(3).await;
-            self.run(1, "eigenshift cluster upgrade");
-        }
-        self.until_ledger_version(4).await;
     }
 
     /// Operator 1 proposes, and operators 2 and 3 approve what they are shown. Returns the output of the proposal.
@@ -248,7 +210,10 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     let release = Release::selected();
     let old_version = format!("{}.0", release.version);
     let _alone = alone();
-    let mut readers = Readers::with_selected_release(3).await;
+    let mut readers = Readers::start().await;
+    let said = readers.run(1, "eigenshift cluster upgrade");
+    assert_shown(&page(), "cluster upgrade", &said);
+    readers.until_raised().await;
     for number in [1, 2, 3] {
         readers.upgrade_node(number).await;
     }
@@ -263,22 +228,12 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     assert_eq!(said.matches(&format!("release {old_version}")).count(), 1, "{said}");
     assert!(said.contains("is active because the cluster began with it"), "{said}");
     assert_shown(&page(), "cluster status", &said);
-    let supports_version_4 = release.ledger_version >= 4;
-    if supports_version_4 {
-        readers.check_doctor_warns_of_version_3();
-        readers.run(1, "eigenshift cluster upgrade");
-        readers.until_ledger_version(4).await;
-    }
     // Operator 4 applies these with the old release.
     let said = readers.change("eigenshift cluster set 'thresholds=[75]' expiry=5m", "thresholds: [67] -> [75]").await;
     assert_shown(&page(), "thresholds=[75]", &said);
     readers.replace_publisher().await;
 
-    if supports_version_4 {
-        readers.upgrade_node(4).await;
-    } else {
-        readers.upgrade_ledger_and_last_node(release).await;
-    }
+    readers.upgrade_node(4).await;
 
     readers.move_all().await;
     let tasks = readers.cluster.all_answered(1).await;
@@ -302,12 +257,11 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
-async fn members_since_0_2_accept_a_release_that_a_newer_member_proposes() {
+async fn members_of_the_previous_release_accept_the_raise_and_a_release_that_a_newer_member_proposes() {
     let _alone = alone();
-    let mut readers = Readers::with_selected_release(Release::selected().ledger_version - 1).await;
+    let mut readers = Readers::start().await;
     readers.upgrade_node(1).await;
-    readers.run(1, "eigenshift cluster upgrade");
-    readers.until_ledger_version(Release::selected().ledger_version).await;
+    readers.until_raised().await;
     let workspace = &readers.cluster.workspace;
     let manifest = workspace.folder.path().join("avs.toml");
     let mut next: toml::Table = std::fs::read_to_string(&manifest).unwrap().parse().unwrap();
@@ -326,70 +280,4 @@ async fn members_since_0_2_accept_a_release_that_a_newer_member_proposes() {
     readers.until_all("the release is active", |status| status.bundles.activations == 1).await;
     readers.cluster.ask().await;
     assert_eq!(readers.cluster.all_answered(2).await.len(), readers.cluster.asked);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.1: `cargo xtask test all-releases`"]
-async fn members_on_0_1_are_flagged_for_newer_features_and_apply_an_authorized_join() {
-    let _alone = alone();
-    let mut readers = Readers::with_selected_release(3).await;
-    readers.upgrade_node(1).await;
-    let workspace = &readers.cluster.workspace;
-    let node = |number| readers.cluster.numbers.iter().find(|(_, known)| **known == number).unwrap().0.to_string();
-    let second = node(2);
-    let third = node(3);
-    let names = |text: &str, node: &str| {
-        text.lines()
-            .filter_map(|line| line.split_once("upgrade node "))
-            .any(|(_, list)| list.split([',', ' ']).any(|named| named == node))
-    };
-    let is_known = |status: &AvsStatus| status.members.iter().all(|member| member.release.is_some());
-    workspace.until("releases are known", async || workspace.status(1).await.filter(is_known)).await;
-    let observer = components().join("price-oracle-live.wasm");
-    let said =
-        workspace.command(1, &["plugin", "deploy", observer.to_str().unwrap(), "--publisher-key", "old.key"]).success();
-    assert!(names(&said, &second) && !names(&said, "1"), "{said}");
-    let refused = async || {
-        let refused = workspace.status(1).await?.bundles.proposed.pop()?.refused;
-        (refused.values().filter(|why| why.contains("observe")).count() == 3).then_some(())
-    };
-    workspace.until("the old members refuse the plugin", refused).await;
-
-    // Operator 4 leaves, and comes back without its key. Of the three voters, one is new.
-    readers.run(4, "eigenshift avs pause NAME");
-    readers.run(4, "eigenshift avs remove NAME");
-    readers.stop(4);
-    let workspace = &readers.cluster.workspace;
-    workspace.lose_disk(4);
-    let wallet =
-        Wallet::from_hex(&std::fs::read_to_string(workspace.folder.path().join("4.operator-key")).unwrap()).unwrap();
-    workspace.edit(4, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("operator-key")));
-    for (key, value) in
-        [("operator", wallet.address().to_string().as_str()), ("operator-join", "join.json"), ("sender-key", "new.key")]
-    {
-        workspace.set(4, key, value);
-    }
-    let said = workspace.command(4, &["operator", "authorize", "join.json"]).success();
-    let hash = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
-    workspace
-        .command(
-            4,
-            &["operator", "authorize", "join.json", "--signature", &wallet.sign_hash(hash).unwrap().to_string()],
-        )
-        .success();
-    let _newcomer = workspace.start(4);
-    let is_told =
-        || std::fs::read_to_string(workspace.log(4)).ok().filter(|log| names(log, &second) && names(log, &third));
-    workspace.until("the newcomer is told who must upgrade", async || is_told()).await;
-    readers.stop(2);
-    let _upgraded = readers.cluster.workspace.start(2);
-    let workspace = &readers.cluster.workspace;
-    let joined = async || {
-        let status = workspace.status(3).await?;
-        if status.leads {
-            workspace.command(3, &["cluster", "rotate"]);
-        }
-        status.members.iter().any(|member| member.operator == wallet.address() && member.voter).then_some(())
-    };
-    workspace.until("the member of release 0.1 knows the newcomer", joined).await;
 }

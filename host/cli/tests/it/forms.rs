@@ -65,7 +65,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is truncated"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 0, "does not declare the value \"fede\""),
-    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers create no tasks"),
+    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 1, "declare a [[trigger]]"),
     ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"15m\""),
     (
         "avs.toml",
@@ -219,18 +219,17 @@ fn a_byte_order_mark_is_no_part_of_a_secret() {
 }
 
 #[test]
-fn check_and_doctor_name_a_tolerated_error_and_accept_a_group_readable_data_directory() {
+fn check_and_doctor_accept_a_group_readable_data_directory() {
     let folder = tempfile::tempdir().unwrap();
     prepare(folder.path());
     let data = folder.path().join("data/operator-1");
     fs::create_dir_all(data.join("avs/price-oracle")).unwrap();
     write(&data.join("avs/price-oracle/identity"), "");
-    write(&folder.path().join("eigenshift.toml"), "+publishers = [\"0x5FbDB2315678afecb367f032d93F642f64180aa4\"]");
     for (command, mode, is_open) in [("config check", 0o770, false), ("doctor", 0o770, false), ("doctor", 0o775, true)]
     {
         fs::set_permissions(&data, Permissions::from_mode(mode)).unwrap();
         let (_, said) = run(folder.path(), command);
-        assert!(said.contains("copy it again") && said.contains("chmod 700") == is_open, "{command}: {said}");
+        assert!(said.contains("chmod 700") == is_open, "{command}: {said}");
     }
 }
 

@@ -112,7 +112,7 @@ impl Workspace {
     /// The development accounts must have ether.
     pub async fn on(testbed: Testbed, block_interval: Duration) -> Self {
         // The chain still makes a block for each transaction. So this takes a second instead of half a minute.
-        let said = example::deploy(Path::new(PROGRAM), "devnet", testbed.chain_node.url());
+        let said = example::deploy(Path::new(PROGRAM), testbed.chain_node.url());
         assert!(said.contains("EUR/USD@ecb"), "{said}");
         testbed.chain_node.set_mining(Mining::Never);
         let mut workspace = Self {
@@ -346,8 +346,7 @@ impl Workspace {
         if number != 1 || self.is_bootstrapped.swap(true, Ordering::SeqCst) {
             return node.spawn(&[]);
         }
-        // Earlier releases know only the flag's old name.
-        node.spawn(&[if node.program.as_os_str() == PROGRAM { "--bootstrap" } else { "--found" }, "price-oracle"])
+        node.spawn(&["--bootstrap", "price-oracle"])
     }
 
     /// Creates a task as a careful client does: it repeats the request with the same key until the node accepts it. If

@@ -309,8 +309,9 @@ fn a_wait_that_fails_says_who_is_missing_or_that_the_release_is_spent() {
     let team = Team::new();
     let digest = team.release("").bundle.digest();
     let mut proposed = status(FIRST_BUNDLE, 3);
+    let members = json!({ "5": { "state": "refused", "why": "no\u{1b}[2J" }, "9": { "state": "down" } });
     proposed["bundles"]["proposed"] =
-        json!([{ "digest": digest, "by": 1, "ready": [1], "refused": { "5": "no\u{1b}[2J" } }]);
+        json!([{ "digest": digest, "by": 1, "ready": [1], "refused": {}, "members": members }]);
     team.serve(&proposed);
     let member = format!("--member http://{} --id price-oracle", team.members[0].address());
     for arguments in ["release.wasm --for avs.join.toml", member.as_str()] {
@@ -445,13 +446,8 @@ fn two_of_three_publishers_sign_a_release_before_anybody_accepts_it() {
     assert_eq!(read(), once);
 
     current["bundles"]["activations"] = json!(3);
-    current["settings"]["ledger_version"] = json!(4);
     team.serve(&current);
     assert!(team.run(&with(&second)).success().contains("enough signatures"));
-    team.fails(deploy, "release-needs-upgrade");
-    assert!(team.admin_requests().is_empty());
-    current["settings"]["ledger_version"] = json!(5);
-    team.serve(&current);
     team.run(deploy).success();
     assert!(team.admin_requests()[0].path.contains(&read().publication.signature.to_string()));
 }

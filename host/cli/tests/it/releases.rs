@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use eigenshift_ledger::FIRST_RUNNABLE_VERSION;
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::{Finished, alone, finish, of_release};
 use eigenshift_testing::releases::{self, Release, V0_1};
@@ -83,6 +84,13 @@ fn includes(now: &Value, before: &Value) -> bool {
         }
         _ => now == before,
     }
+}
+
+/// Turns a release's settings into those that today's program makes of them. Returns the number of steps.
+fn raise(release: Release, settings: &mut Value) -> u32 {
+    assert_eq!(settings["ledger_version"], release.ledger_version);
+    settings["ledger_version"] = release.ledger_version.max(FIRST_RUNNABLE_VERSION).into();
+    FIRST_RUNNABLE_VERSION.saturating_sub(release.ledger_version)
 }
 
 /// Writes down what a node has, ends it with `end`, and packs its data with the chain.
@@ -156,11 +164,16 @@ fn goes_on(release: Release, archive: &str) {
     oracle.answer("another-request");
     are_kept();
     if release != V0_1 {
-        oracle.until_proposal();
+        let mut before = read_json(&folder.join("state.json"));
+        match raise(release, &mut before["settings"]) {
+            0 => oracle.until_proposal(),
+            steps => {
+                before["settings_revision"] = (before["settings_revision"].as_u64().unwrap() + u64::from(steps)).into();
+                before["proposal"] = Value::Null;
+            }
+        }
         let now = state(member, answered.len());
-        let before = read_json(&folder.join("state.json"));
         assert!(includes(&now, &before), "{now:#}\n{before:#}");
-        assert_eq!(now["settings"]["ledger_version"], release.ledger_version);
         assert!(now["observations"].as_array().unwrap().iter().all(|task| task[0]["value"].is_string()), "{now:#}");
         // The node has another port now. Without the operator's key, its membership still rests on the authorization.
         let authorization = read_json(&folder.join("join.json"));
@@ -197,7 +210,7 @@ fn leaves_the_http_answers() {
     std::fs::write(release.frozen().join("answers.txt"), lines.join("\n") + "\n").unwrap();
 }
 
-test_each_release!(V0_1.., http_answers_keep_all_fields_and_metrics);
+test_each_release!(V0_6.., http_answers_keep_all_fields_and_metrics);
 
 fn http_answers_keep_all_fields_and_metrics(release: Release) {
     let before = std::fs::read_to_string(release.frozen().join("answers.txt")).unwrap();
@@ -214,7 +227,11 @@ fn copy_configuration(release: Release, folder: &Path) -> PathBuf {
         let entry = entry.unwrap();
         std::fs::copy(entry.path(), folder.join("config").join(entry.file_name())).unwrap();
     }
-    folder.join("config/every-key.toml")
+    let path = folder.join("config/every-key.toml");
+    // The changelog's upgrade step.
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, text.replace("[[avs.timer]]\nname = \"hourly\"\nevery = \"1h\"\n", "")).unwrap();
+    path
 }
 
 fn check_configuration(path: &Path) -> Finished {

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::election_check::{ElectionCheck, Poll};
 use super::query::{Query, verdict};
+use crate::transport::Lane;
 use crate::transport::rpc::Call;
-use crate::transport::{CallError, Lane};
 
 /// The voters that this node has found absent, each with the monotonic time until which that verdict holds.
 #[derive(Default)]
@@ -56,8 +56,6 @@ impl Absences {
         };
         let agrees = |voter, reply| match reply {
             _ if voter == node => None,
-            // Earlier releases do not know the query.
-            Err(CallError::Refused(_)) => Some(is_absent),
             Err(_) => client.has_recently_reached(voter).then_some(false),
             Ok(_) => verdict(&reply),
         };

@@ -110,9 +110,9 @@ async fn is_new_voter(elections: &ElectionCheck, candidate: NodeId, call: &VoteC
     if call.last <= own_last || elections.hears_leader() {
         return false;
     }
-    // After a long stall, a tie suffices: the voters that know of the promotion may be down, or run an earlier release.
+    // After a long stall, a tie suffices: the voters that know of the promotion may be down.
     let head_start = isize::from(elections.heartbeater.is_stuck());
-    // A candidate of release 0.5 waits only three quarters of `election_min` for this node's reply.
+    // The poll must end while the candidate still waits for this node's reply.
     let timeout = elections.client.timing.election_min / 2;
     let poll = Poll { claimant: candidate, request: Query::IsVoter.about(candidate.0), timeout, head_start };
     elections.voters_confirm(poll, |_, reply| verdict(&reply)).await

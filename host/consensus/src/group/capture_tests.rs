@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::sim::{Dice, World};
-use eigenshift_types::{NodeId, NodePublicKey};
-use futures::future::BoxFuture;
+use eigenshift_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::byzantine::{Attacker, Forgery, voted_for, voter_sets};
@@ -14,8 +13,7 @@ use super::tests::{LATENCY, MIN_ABSENCE, TIMING, Told, refusal, start};
 use super::*;
 use crate::error::MembershipError;
 use crate::record::{LogIdRecord, MembershipRecord, VoteRecord};
-use crate::transport::Handler;
-use crate::transport::rpc::{CallResult, VoteCall};
+use crate::transport::rpc::VoteCall;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -27,7 +25,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Like those of release 0.4, a leader that `is_unchecked` proposes changes without asking the voters.
+    /// A leader that `is_unchecked` proposes changes without asking the voters.
     async fn start(voters: u64, members: u8, is_unchecked: bool) -> Self {
         let world = World::steady(LATENCY);
         let told = Told::default();
@@ -108,56 +106,9 @@ impl Cluster {
         cluster
     }
 
-    /// Makes a node refuse the queries about content, as releases up to 0.5 do.
-    fn downgrade(&self, node: u64) {
-        let endpoint = Arc::clone(&self.node(node).0.endpoint);
-        let transport = &self.node(node).0.client.transport;
-        transport.deregister(&*endpoint);
-        transport.register(Arc::new(OldRelease(endpoint))).unwrap();
-    }
-
     fn attacker(&self, node: u64, seed: u64) -> Attacker {
         let victims = self.peers().iter().map(|peer| peer.node).filter(|victim| victim.0 != node).collect();
         Attacker { group: self.node(node).clone(), dice: Dice::new(seed), victims, max_voters: 4 }
-    }
-}
-
-struct OldRelease(Arc<Endpoint>);
-
-impl Handler for OldRelease {
-    fn group(&self) -> &AvsId {
-        self.0.group()
-    }
-
-    fn identity(&self) -> &Identity {
-        self.0.identity()
-    }
-
-    fn book(&self) -> &PeerBook {
-        self.0.book()
-    }
-
-    fn recheck_members(&self) {
-        self.0.recheck_members();
-    }
-
-    fn hears_leader(&self) -> bool {
-        self.0.hears_leader()
-    }
-
-    fn callers(&self) -> Vec<Member> {
-        self.0.callers()
-    }
-
-    fn connection_closed(&self, key: Option<&NodePublicKey>) {
-        self.0.connection_closed(key);
-    }
-
-    fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult> {
-        if matches!(&call, Call::Ask { kind, .. } if kind == "has-membership" || kind == "has-snapshot") {
-            return Box::pin(std::future::ready(Err(Refusal::new("unknown-question", "an old release"))));
-        }
-        self.0.handle(from, call)
     }
 }
 
@@ -410,16 +361,4 @@ async fn a_follower_catches_up_although_the_voters_have_newer_snapshots_than_the
     cluster.isolate(3, false);
     cluster.commit(3).await;
     assert!(cluster.node(3).health().purged >= cluster.node(2).health().purged);
-}
-
-#[tokio::test(start_paused = true)]
-async fn voters_of_older_releases_confirm_changes_and_snapshots_by_their_own_rules() {
-    let cluster = Cluster::with_missed_promotion().await;
-    cluster.downgrade(2);
-    assert!(accepts_next(&cluster, &[1, 2, 3, 4]).await);
-    cluster.compact(1).await;
-    cluster.world.break_connections(1, 3);
-    cluster.isolate(3, false);
-    cluster.commit(3).await;
-    assert!(cluster.node(3).health().purged.is_some());
 }

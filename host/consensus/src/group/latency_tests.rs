@@ -101,7 +101,6 @@ async fn leaders_that_keep_stalling_cause_at_most_two_needless_elections() {
     }
 }
 
-/// The other follower replies to the polls as a voter of release 0.5 does.
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_alone_does_not_hear_the_leader_does_not_depose_it() {
     let world = World::steady(LATENCY);

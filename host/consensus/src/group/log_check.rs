@@ -71,13 +71,9 @@ fn check_ids(state: &RaftState<Types>, leader: VoteRecord, claimed: &[LogIdRecor
 }
 
 /// Whether the voters confirm the content in a [`claim`].
-///
-/// A voter of release 0.5 or earlier does not know the query, and counts as a confirmation. So the caller must also run the weaker poll
-/// that those releases know.
 async fn voters_confirm_content(elections: &ElectionCheck, poll: Poll) -> bool {
     let classify = |voter: NodeId, reply: Result<CallReply, CallError>| match &reply {
         Ok(_) => verdict(&reply),
-        Err(CallError::Refused(refusal)) if refusal.code == code::UNKNOWN_REQUEST => Some(true),
         Err(_) => elections.client.has_recently_reached(voter).then_some(false),
     };
     elections.voters_confirm(poll, classify).await

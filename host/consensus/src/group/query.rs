@@ -14,11 +14,11 @@ pub(super) const CHECKS: Charge = Charge::per_second("Raft checks", 50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub(super) enum Query {
-    /// Whether the receiver reaches enough voters to be elected. Since release 0.2.
+    /// Whether the receiver reaches enough voters to be elected.
     ReachesVoters,
-    /// Whether it suspects the leader of a term. Since release 0.4.
+    /// Whether it suspects the leader of a term.
     SuspectsLeader,
-    /// Whether its log lists a node as a voter. Since release 0.5, like the following ones.
+    /// Whether its log lists a node as a voter.
     IsVoter,
     /// Whether it agrees that a voter is absent.
     IsAbsent,
@@ -28,9 +28,9 @@ pub(super) enum Query {
     Watermark,
     /// See [`crate::Group::announce_url`].
     Announce,
-    /// Like [`Self::Watermark`], for the signing guard. Since release 0.6.
+    /// Like [`Self::Watermark`], for the signing guard.
     GuardWatermark,
-    /// Whether it has applied a membership entry with this index and digest. Since release 0.6, like the following one.
+    /// Whether it has applied a membership entry with this index and digest.
     HasMembership,
     /// Whether its state at an index had this digest. See [`super::history`].
     HasSnapshot,

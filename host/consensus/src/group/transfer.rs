@@ -66,8 +66,8 @@ impl Group {
         election.await.unwrap_or(Err(TransferError::Stopped))
     }
 
-    /// Whether a voter reports that it can reach enough other voters to be elected. Returns true if the voter does not reply, because
-    /// release 0.1 does not support this request.
+    /// Whether a voter reports that it can reach enough other voters to be elected. Returns true if the voter does not reply: the
+    /// transfer then finds out.
     #[eigenshift_env::boxed]
     pub async fn can_win(&self, to: NodeId) -> bool {
         let timeout = self.0.timing.election_max * 2;
@@ -104,18 +104,6 @@ impl Group {
             }
         }
         false
-    }
-
-    /// Former name of [`Group::transfer_leadership`].
-    #[doc(hidden)]
-    pub async fn hand_over(&self, to: NodeId) -> Result<(), TransferError> {
-        self.transfer_leadership(to).await
-    }
-
-    /// Former name of [`Group::transfer_to_successor`].
-    #[doc(hidden)]
-    pub async fn hand_on(&self) -> bool {
-        self.transfer_to_successor().await
     }
 
     /// Waits briefly until the target has every entry. Proposals are paused, so that the log does not grow.

@@ -164,12 +164,7 @@ impl Client {
             batch.heartbeats.insert(heartbeat.group.clone(), heartbeat.clone());
             batch.replies.clone()
         };
-        match replies.await {
-            Ok(replies) => Ok(replies.get(&heartbeat.group).cloned()),
-            // Peers that run older releases do not accept batches.
-            Err(CallError::Broken(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(replies.await?.get(&heartbeat.group).cloned())
     }
 
     /// Starts a batch, and sends it after [`HEARTBEAT_BATCH_DELAY`].
@@ -375,8 +370,8 @@ mod tests {
     use crate::record::VoteRecord;
     use crate::transport::rpc::{AppendCall, AppendReply, Call};
 
-    /// Starts a mock peer of an older release, which serves only [`PATH`]. Also returns a record of the requests that it receives.
-    async fn start_older_peer() -> (Member, Arc<Mutex<Vec<(String, usize)>>>) {
+    /// Starts a mock peer that accepts every append. Also returns a record of the requests that it receives.
+    async fn start_peer() -> (Member, Arc<Mutex<Vec<(String, usize)>>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).into();
         let received_requests = Arc::new(Mutex::new(Vec::new()));
@@ -388,12 +383,12 @@ mod tests {
                 async move {
                     let path = request.uri().path().to_owned();
                     let body = request.into_body().collect().await.unwrap().to_bytes();
-                    let many: Result<Vec<Request>, _> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES);
-                    let status = if path == PATH { 200 } else { 404 };
-                    request_log.lock().push((path, many.map_or(1, |many| many.len())));
-                    let reply: CallResult = Ok(CallReply::Append(AppendReply::Success));
-                    let body = Full::new(Bytes::from(frame::encode(WIRE_VERSION, &reply)));
-                    Ok::<_, Infallible>(hyper::Response::builder().status(status).body(body).unwrap())
+                    let many: Vec<Request> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES).unwrap();
+                    request_log.lock().push((path, many.len()));
+                    let success = |request: Request| (request.group, Ok(CallReply::Append(AppendReply::Success)));
+                    let replies: BTreeMap<_, CallResult> = many.into_iter().map(success).collect();
+                    let body = Full::new(Bytes::from(frame::encode(WIRE_VERSION, &replies)));
+                    Ok::<_, Infallible>(hyper::Response::new(body))
                 }
             });
             server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
@@ -438,8 +433,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn heartbeats_are_batched_but_sent_individually_to_older_releases() {
-        let (to, received_requests) = start_older_peer().await;
+    async fn heartbeats_of_several_groups_share_a_request() {
+        let (to, received_requests) = start_peer().await;
         let client = Client::new(Env::real(), None);
         let vote = VoteRecord { term: 1, node: 1, committed: true };
         let heartbeat = |group: &str| Request {
@@ -456,7 +451,6 @@ mod tests {
         let (first, second) = tokio::join!(send(&one), send(&two));
         assert_eq!(first.unwrap(), CallReply::Append(AppendReply::Success));
         assert_eq!(second.unwrap(), CallReply::Append(AppendReply::Success));
-        let alone = (PATH.to_owned(), 1);
-        assert_eq!(*received_requests.lock(), [(HEARTBEATS_PATH.to_owned(), 2), alone.clone(), alone]);
+        assert_eq!(*received_requests.lock(), [(HEARTBEATS_PATH.to_owned(), 2)]);
     }
 }

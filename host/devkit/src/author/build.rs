@@ -21,16 +21,13 @@ use super::error::AuthorError;
 use super::inspect::print_effects;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
 use super::python;
-use super::template::Language;
+use super::template::{Language, check_sdk_release};
 
 #[derive(Args, Debug)]
 pub struct BuildArgs {
     /// The project's folder.
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// The WIT world of a Python project without the SDK. Other projects do not need it.
-    #[arg(long, value_name = "NAME", default_value = "avs-plugin")]
-    world: String,
 }
 
 /// Size limit for a `Cargo.toml` or lock file.
@@ -46,6 +43,7 @@ const NODE_ADVICE: &str = "install Node.js 20 or later with npm (https://nodejs.
 pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
     let folder = std::fs::canonicalize(&args.folder).map_err(|error| file_error(&args.folder, error))?;
     let language = project::language(&folder)?;
+    check_sdk_release(&folder)?;
     // Report an invalid manifest now, not after a long build.
     Project::at(&folder).manifest()?;
     eprintln!("building {}", folder.display());
@@ -53,7 +51,7 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
     match language {
         Language::Rust => rust::build(&folder)?,
         Language::Js => javascript(&folder)?,
-        Language::Python => python::build(&folder, &args.world)?,
+        Language::Python => python::build(&folder)?,
         Language::Go => go::build(&folder)?,
     }
     if let Some(artifact) = artifact {

@@ -25,6 +25,9 @@ pub enum AuthorError {
     /// `eigenshift plugin library` found files in the library's folder. It never overwrites files.
     #[error("{} exists and is not empty: run `eigenshift plugin update` for an older copy of the library, or name another folder", .0.display())]
     LibraryExists(PathBuf),
+    /// The project has a form that this release neither builds nor updates.
+    #[error("{0}")]
+    OldProject(&'static str),
     /// `eigenshift plugin update` would have to replace or remove files that the author has edited.
     #[error(
         "{0} files conflict with your edits, so nothing was written: add --discard-edits to get this release's (as after a formatter has changed them), or --keep-edits to merge"
@@ -231,6 +234,7 @@ impl AuthorError {
         match self {
             Self::Name { .. } => "name-invalid",
             Self::NotEmpty(_) | Self::LibraryExists(_) => "folder-not-empty",
+            Self::OldProject(_) => "sdk-too-old",
             Self::UpdateConflicts(_) => "update-conflict",
             Self::UpdateLink(_) => "update-link",
             Self::UpdateFromNewer(_) => "update-from-newer",

@@ -88,9 +88,9 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
             "  observations: at most {} bytes each; the leader waits {:?} for more",
             observe.max_bytes, observe.wait
         ),
-        (Ok(()), None) if report.agrees(manifest) => println!(
-            "  agreement: operators compare responses of at most {MAX_AGREED_BYTES} bytes before they sign; needs nodes of release 0.5"
-        ),
+        (Ok(()), None) if report.agrees(manifest) => {
+            println!("  agreement: operators compare responses of at most {MAX_AGREED_BYTES} bytes before they sign")
+        }
         (Ok(()), None) => {}
     }
     if let Err(error) = report.check_chain_events(manifest) {

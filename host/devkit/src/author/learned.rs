@@ -46,7 +46,7 @@ fn log_table(chain: Option<u64>, log: &EventLog, is_step: bool) -> Table {
     table.insert("topics", value(topics));
     table.insert("data", value(log.data.to_string()));
     table.insert("block", number(log.block.number));
-    // These identify a source chain's event. Release 0.2 refuses the keys, so those of the AVS's chain get them only in a step.
+    // These identify a source chain's event. Those of the AVS's chain need them only in a step.
     if chain.is_some() || is_step {
         table.insert("tx", value(log.tx.to_string()));
         table.insert("log-index", number(log.index.into()));

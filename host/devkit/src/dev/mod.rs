@@ -71,7 +71,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "DURATION", value_parser = Duration::from_text)]
     timeout: Option<Duration>,
     /// How long the cluster retries a question, like `deadline` in a cluster's settings. [default: the contract's response window, or
-    /// else 1d; with --expiry, one attempt]
+    /// else 1d]
     #[arg(long, value_name = "DURATION", value_parser = Duration::from_text)]
     deadline: Option<Duration>,
     /// Timeout for one attempt, like `expiry` in a cluster's settings. [default: 60s]

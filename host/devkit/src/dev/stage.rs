@@ -55,13 +55,12 @@ async fn read<C: SolCall>(chain: &dyn Chain, contract: Address, call: C) -> Opti
     C::abi_decode_returns_validate(&reply).ok()
 }
 
-/// Follows `[avs.cluster]`, and the production checklist's rule that the deadline equals the contract's response window.
+/// Follows the production checklist's rule that the deadline equals the contract's response window.
 fn deadline(args: &DevArgs, window_seconds: Option<u64>) -> Deadline {
-    match (args.deadline, args.expiry, window_seconds) {
-        (Some(deadline), ..) => Deadline::After(deadline),
-        (None, Some(_), _) => Deadline::Expiry,
-        (None, None, Some(seconds @ 1..)) => Deadline::After(Duration::from_secs(seconds.min(MAX_DEADLINE_MS / 1000))),
-        (None, None, _) => Deadline::Default,
+    match (args.deadline, window_seconds) {
+        (Some(deadline), _) => Deadline::After(deadline),
+        (None, Some(seconds @ 1..)) => Deadline::After(Duration::from_secs(seconds.min(MAX_DEADLINE_MS / 1000))),
+        (None, _) => Deadline::Default,
     }
 }
 

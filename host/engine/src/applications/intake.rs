@@ -13,10 +13,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
+use crate::logic::triggers;
 use crate::peers::bodies::Admission;
 use crate::tasks::create::admission::{ApplicationShare, Work};
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
-use crate::tasks::sources::feeds::feeds_of;
 
 /// How long a request waits for capacity, or for its turn to be sent to the leader.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,7 +147,7 @@ impl Intake {
         if self.has_own_timers || !source.timers().is_empty() || !source.schedules().is_empty() {
             return Ok(true);
         }
-        let feeds = feeds_of(&self.ctx, logic.as_ref()).await.map_err(TriggerError::Plugin)?;
+        let feeds = triggers::feeds(logic.as_ref()).await.map_err(TriggerError::Plugin)?;
         Ok(feeds.iter().any(|feed| !feed.is_empty()))
     }
 

@@ -25,13 +25,13 @@ fn ledger_key(operator: OperatorId, key: B256) -> String {
     format!("{APPLICATION_PREFIX}{}", keccak256(frame::canonical(&(operator, key))))
 }
 
-/// The key under which the ledger knows a request, or else the key for a new one. From version 5, that derives from the
-/// account, which outlives a signing key. Before, it derives from the signing key, so that a downgraded node finds it.
+/// The key under which the ledger knows a request, or else the key for a new one. That derives from the account, which
+/// outlives a signing key. Those that were stored before ledger version 5 derive from the signing key.
 pub(crate) fn request_key(state: &State, account: Address, operator: OperatorId, key: B256) -> String {
     let former_ids = state.sets.values().filter_map(|set| Some(set.by_address(account)?.id));
     let ids: BTreeSet<OperatorId> = former_ids.chain([operator]).collect_tree();
     let mut keys = ids.into_iter().map(|id| ledger_key(id, key));
-    let scope = if state.rules().retries_slots_and_requests() { OperatorId(account.into_word()) } else { operator };
+    let scope = OperatorId(account.into_word());
     keys.find(|key| state.is_used(&TriggerId::Request { key: key.clone() })).unwrap_or_else(|| ledger_key(scope, key))
 }
 
@@ -105,27 +105,16 @@ mod tests {
     use eigenshift_testing::ledger::Sim;
 
     use super::*;
-    use crate::context::applications::key_of;
 
     #[test]
     fn a_key_survives_a_new_signing_key_and_the_upgrade() {
-        for (before, after) in [(4, 4), (4, 5), (5, 5)] {
-            let sim = Sim::with(|settings| settings.ledger_version = before);
-            let operator = &sim.set.operators[0];
+        let sim = Sim::with(|_| {});
+        let operator = &sim.set.operators[0];
+        let new = request_key(sim.state(), operator.address, operator.id, B256::ZERO);
+        for key in [new, ledger_key(operator.id, B256::ZERO)] {
             let mut state = sim.state().clone();
-            let key = request_key(&state, operator.address, operator.id, B256::ZERO);
-            assert_eq!(key == ledger_key(operator.id, B256::ZERO), before == 4);
             state.push_trigger(TriggerId::Request { key: key.clone() });
-            state.settings.as_mut().unwrap().ledger_version = after;
             assert_eq!(request_key(&state, operator.address, OperatorId(B256::ZERO), B256::ZERO), key);
         }
-    }
-
-    #[test]
-    fn a_key_is_scoped_to_its_operator_and_fits_the_ledger() {
-        let [first, second] = [1, 2].map(|byte| ledger_key(OperatorId(B256::repeat_byte(byte)), B256::ZERO));
-        assert_ne!(first, second);
-        assert_eq!(first.len(), 78);
-        assert!(key_of(&TriggerId::Request { key: first }).is_some());
     }
 }

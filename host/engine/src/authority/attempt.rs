@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::{Rules, TriggerId};
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{Blame, PeerResponse, ProcessError, Signable};
 use eigenshift_types::{B256, BlockRef, OperatorSet, SigningDomain, TaskIndex, TaskSpec, frame, keccak256};
 use futures::FutureExt;
@@ -48,7 +48,7 @@ pub(crate) enum Action {
     RefuseIndex,
 }
 
-/// Decides what to do about an attempt, on a ledger version with locks.
+/// Decides what to do about an attempt.
 fn next(task: &Candidate, question: &Question, stored: &Stored) -> Action {
     let bundle = task.spec.bundle_digest;
     // The leader alone answers only for a first attempt.
@@ -87,8 +87,6 @@ pub(crate) struct Attempt<'a> {
     pub(super) cluster: &'a dyn Cluster,
     pub(super) question: Question,
     pub(super) key: &'a SigningKey,
-    /// Fixed at the start, so that an upgrade of the ledger cannot split an answer.
-    pub(super) rules: Rules,
     stored: Stored,
     /// The blocks of the other events that this operator has answered under the task's index.
     other_blocks: Vec<BlockRef>,
@@ -104,24 +102,15 @@ impl Authority {
         if self.own.guard.is_recovering() {
             return Err(NoResponse::later(GuardError::Recovering));
         }
-        let rules = self.follow(&candidate.claims).await?;
+        self.follow(&candidate.claims).await?;
+        self.check_ledger_version(&candidate.claims)?;
         self.pin_cluster(&candidate.claims, || cluster.credentials()).await?;
         let question = candidate.question();
-        let (mut stored, mut other_blocks) = self.read_guard(question, cluster).await.map_err(NoResponse::never)?;
+        let (stored, mut other_blocks) = self.read_guard(question, cluster).await.map_err(NoResponse::never)?;
         other_blocks.retain(|block| Some(*block) != question.task.event_block);
-        let action = if rules.locks_answers() {
-            next(candidate, &question, &stored)
-        } else {
-            // Release 0.2 did not record which trigger a response belongs to.
-            stored.responses.append(&mut stored.foreign);
-            match stored.index.filter(|index| *index != candidate.spec.index) {
-                Some(other) => Action::RefuseDuplicate(other),
-                None if stored.responses.is_empty() => Action::Answer,
-                None => Action::Repeat,
-            }
-        };
+        let action = next(candidate, &question, &stored);
         let key = self.keys.listed(candidate.listed_key);
-        Ok(Attempt { authority: self, candidate, cluster, question, key, rules, stored, other_blocks, action })
+        Ok(Attempt { authority: self, candidate, cluster, question, key, stored, other_blocks, action })
     }
 
     /// Under load, the tasks that arrive together share one job. Their workers then continue together, so that the guest threads
@@ -150,13 +139,13 @@ impl Attempt<'_> {
     }
 
     /// The bundle of the locked answer. One from before the upgrade to locks names none.
-    pub fn signed_under(&self) -> Option<B256> {
-        self.stored.bundle().or(self.rules.locks_answers().then_some(self.candidate.spec.bundle_digest))
+    pub fn signed_under(&self) -> B256 {
+        self.stored.bundle().unwrap_or(self.candidate.spec.bundle_digest)
     }
 
     /// Whether the logic's responses come from a long call. `combine` is never one.
-    pub fn needs_long_call(&self, logic: &dyn Callbacks) -> bool {
-        is_slow(logic) && logic.observer().is_none() && self.rules.allows_long_calls()
+    pub fn needs_long_call(logic: &dyn Callbacks) -> bool {
+        is_slow(logic) && logic.observer().is_none()
     }
 
     pub fn trace(&self, (responses, messages): &Signed, has_lost_guard: bool) {
@@ -191,12 +180,12 @@ impl Attempt<'_> {
 
     /// Checks everything that a new answer depends on.
     pub async fn authorize(&self) -> Result<Warrant<'_>, Unsigned> {
-        let Self { authority, candidate, cluster, rules, .. } = *self;
+        let Self { authority, candidate, cluster, .. } = *self;
         if self.may_have_forgotten() {
             return Err(Unsigned::Blocked(Blocker::LostGuard));
         }
         let logic = authority.logic(candidate.spec.bundle_digest)?;
-        authority.check_version(candidate.spec.bundle_digest, rules, cluster)?;
+        authority.check_version(candidate.spec.bundle_digest, cluster)?;
         let (mut warrant, set) = self.check(&logic).await?;
         if let Some(observer) = logic.observer() {
             let set = set.ok_or_else(|| NoResponse::never("the task's operator set was not checked"))?;
@@ -214,13 +203,11 @@ impl Attempt<'_> {
         let mut is_index_taken = false;
         for block in &self.other_blocks {
             match check_reorged_out(chain, *block).await {
-                Err(NoResponse::Unconfirmed(_)) if candidate.is_retry && self.rules.locks_answers() => {
-                    is_index_taken = true
-                }
+                Err(NoResponse::Unconfirmed(_)) if candidate.is_retry => is_index_taken = true,
                 checked => checked?,
             }
         }
-        let digest = self.needs_long_call(logic.as_ref()).then(|| checked_digest(candidate));
+        let digest = Self::needs_long_call(logic.as_ref()).then(|| checked_digest(candidate));
         let is_new = digest.is_none_or(|digest| !authority.checked_tasks.contains(&digest));
         let mut origin = authority.origin_of(candidate, logic.as_ref(), cluster);
         // Only the ledger says that there was an earlier attempt. A first signature would answer the contract's question with this index.
@@ -272,7 +259,7 @@ impl Attempt<'_> {
         let domain = authority.domain(spec);
         let mut messages: Vec<B256> = stored.responses.iter().filter_map(|own| stored.message(&own.key)).collect();
         let is_unchanged = stored.bundle() == Some(spec.bundle_digest) && is_signed_in(domain, &messages, stored);
-        if self.rules.locks_answers() && !is_unchanged {
+        if !is_unchanged {
             let logic = logic?;
             let blocker = Blocker::OtherAnswer(stored.bundle().unwrap_or_default());
             let responses = self.derive_stored(logic.as_ref()).await?.ok_or(Unsigned::Blocked(blocker))?;

@@ -62,6 +62,7 @@ impl Authority {
         }
         let tasks: Vec<&Candidate> = entries.iter().filter_map(|entry| entry.candidate.as_ref()).collect();
         let newest = newest(&tasks).ok_or(BatchRefusal::Malformed("the tasks' operators differ"))?;
+        self.check_ledger_version(&newest.claims).map_err(|_| later("the cluster's ledger version is too old"))?;
         // The batch's signature names a block and its stakes, unlike a response's. A leader can create a task again with other ones, after
         // this operator has checked and signed it.
         let checked: Vec<&Candidate> = tasks.into_iter().filter(|task| task.is_later_attempt).chain([newest]).collect();

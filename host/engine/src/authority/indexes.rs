@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
 use eigenshift_chain::pace::Tolerance;
-use eigenshift_ledger::{Rules, TriggerId};
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{EventFilter, NewTask, Trigger, TriggerPlan};
 
 use super::Authority;
@@ -28,8 +28,8 @@ impl Origin<'_> {
     pub(super) async fn check_assigned_index(&self, new: &NewTask) -> Result<(), NoResponse> {
         let Self { authority, logic, trigger, cluster, .. } = *self;
         let Some(task) = self.task.filter(|_| new.index.is_none() && !self.may_keep_index) else { return Ok(()) };
-        let is_numbered = authority.has_undeclared_indexes(logic, trigger, self.rules(), cluster).await?;
-        if is_numbered && !may_assign(self.rules(), logic, trigger, task.spec.index, true).await.map_err(call_failed)? {
+        let is_numbered = authority.has_undeclared_indexes(logic, trigger, cluster).await?;
+        if is_numbered && !may_assign(logic, trigger, task.spec.index, true).await.map_err(call_failed)? {
             // The leader may be honest, and have found no event.
             return Err(NoResponse::never(format!("{CONTRACTS_INDEX}: declare `numbering` in the plugin's manifest")));
         }
@@ -39,7 +39,7 @@ impl Origin<'_> {
     /// A contract assigns the task indexes if the plugin creates tasks through it, or takes a task's index from an event.
     pub(super) async fn is_numbered_by_contract(&self, source: &dyn TaskSource) -> Result<bool, NoResponse> {
         if self.logic.numbering() == Some(Numbering::Contract)
-            || self.authority.takes_indexes_from_events(self.logic, self.rules(), self.cluster).await?
+            || self.authority.takes_indexes_from_events(self.logic, self.cluster).await?
         {
             return Ok(true);
         }
@@ -58,22 +58,17 @@ impl Authority {
         &self,
         logic: &dyn Callbacks,
         trigger: &TriggerId,
-        rules: Rules,
         cluster: &dyn Cluster,
     ) -> Result<bool, NoResponse> {
-        if !rules.splits_undeclared_indexes()
-            || logic.numbering().is_some()
-            || matches!(trigger, TriggerId::Event { .. })
-        {
+        if logic.numbering().is_some() || matches!(trigger, TriggerId::Event { .. }) {
             return Ok(false);
         }
-        self.takes_indexes_from_events(logic, rules, cluster).await
+        self.takes_indexes_from_events(logic, cluster).await
     }
 
     async fn takes_indexes_from_events(
         &self,
         logic: &dyn Callbacks,
-        rules: Rules,
         cluster: &dyn Cluster,
     ) -> Result<bool, NoResponse> {
         let Some(source) = logic.source() else { return Ok(false) };
@@ -87,7 +82,7 @@ impl Authority {
             return Ok(false);
         }
         let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
-        if filters.is_empty() || !self.finds_event_with_index(logic, source, filters, rules, cluster).await? {
+        if filters.is_empty() || !self.finds_event_with_index(logic, source, filters, cluster).await? {
             *unnumbered.lock() = Some((bundle, now));
             return Ok(false);
         }
@@ -100,12 +95,11 @@ impl Authority {
         logic: &dyn Callbacks,
         source: &dyn TaskSource,
         filters: Vec<EventFilter>,
-        rules: Rules,
         cluster: &dyn Cluster,
     ) -> Result<bool, NoResponse> {
         // The cluster chooses these samples, so they can only prove that the contract assigns indexes.
         for (trigger, block) in cluster.recent_events(EVENT_SAMPLES) {
-            let new = self.task_of_event(&trigger, block, logic, rules, cluster).await;
+            let new = self.task_of_event(&trigger, block, logic, cluster).await;
             if matches!(new, Ok(Some(NewTask { index: Some(_), .. }))) {
                 return Ok(true);
             }

@@ -86,7 +86,9 @@ impl Authority {
         claims: &Claims,
         cluster: &dyn Cluster,
     ) -> Result<Inquiry, NoResponse> {
-        self.check_version(query.bundle, self.follow(claims).await?, cluster)?;
+        self.follow(claims).await?;
+        self.check_ledger_version(claims)?;
+        self.check_version(query.bundle, cluster)?;
         let inquiry = self.admit(query, is_later_attempt, claims, cluster).await?;
         // The leader does not choose the block of an event or a block schedule.
         let schedule = inquiry.logic.source().and_then(|source| schedule_of(source, &query.trigger));

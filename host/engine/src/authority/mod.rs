@@ -51,7 +51,7 @@ use self::keys::SigningKeys;
 use self::origin::OriginMemory;
 use self::pins::{Pins, TermsError};
 use self::refusal::NoResponse;
-use self::terms::FREE_REFERENCE_LAG;
+use self::terms::{FREE_REFERENCE_LAG, Terms};
 use self::trust::Trust;
 use crate::Identity;
 use crate::chain::delegations::Delegations;
@@ -141,19 +141,15 @@ impl Authority {
     }
 
     /// Pins what may be pinned of the claimed terms. Fails if this node has no terms, and so must sign nothing.
-    pub async fn follow(&self, claims: &Claims) -> Result<Rules, TermsError> {
-        if claims.is_member {
-            self.pins.follow(&claims.terms).await?
-        } else {
-            self.pins.terms()?
-        };
-        Ok(self.rules(claims))
+    pub async fn follow(&self, claims: &Claims) -> Result<Terms, TermsError> {
+        if claims.is_member { self.pins.follow(&claims.terms).await } else { self.pins.terms() }
     }
 
-    /// The rules of the claimed ledger version, or of the pinned one if that is higher.
-    pub fn rules(&self, claims: &Claims) -> Rules {
+    /// Fails while both the claimed and the pinned ledger version are too old to run. Older nodes sign there without locks.
+    fn check_ledger_version(&self, claims: &Claims) -> Result<(), NoResponse> {
         let pinned = self.pins.terms().map_or(0, |terms| terms.ledger_version);
-        Rules::of(pinned.max(claims.terms.ledger_version))
+        let is_runnable = Rules::of(pinned.max(claims.terms.ledger_version)).is_runnable();
+        if is_runnable { Ok(()) } else { Err(NoResponse::later("the cluster's ledger version is too old")) }
     }
 
     /// The claimed reference lag, as far as the pinned terms allow it.

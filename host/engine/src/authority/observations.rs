@@ -36,8 +36,7 @@ impl Authority {
         cluster: &dyn Cluster,
     ) -> Result<Vec<Observation>, Unsigned> {
         let spec = &task.spec;
-        let rules = self.rules(&task.claims);
-        let Some(observed) = Observed::decode_under(&spec.request, rules) else {
+        let Some(observed) = Observed::decode(&spec.request) else {
             return Err(Unsigned::InvalidObservations {
                 why: "there are none".to_owned(),
                 is_retry: task.is_retry,
@@ -52,8 +51,7 @@ impl Authority {
             true => times().min().unwrap_or_default().midpoint(newest),
             false => self.time(task.claims.time).saturating_sub(millis(task.age)),
         };
-        let former =
-            if task.is_retry && rules.has_durable_questions() { cluster.observing_bundles() } else { Vec::new() };
+        let former = if task.is_retry { cluster.observing_bundles() } else { Vec::new() };
         let credentials = cluster.credentials();
         let join = |entry: &Entry| credentials.get(&entry.node).map(|known| (known.operator, known.key, known.signer));
         let joins: Vec<_> = observed.entries.iter().map(join).collect();
@@ -67,7 +65,7 @@ impl Authority {
         let bundle = self.observing_bundle(check, &observed).await?;
         let bundle = bundle.map_err(|why| Unsigned::InvalidObservations { why, is_retry: task.is_retry, newest })?;
         // An honest leader keeps such observations only with a certified answer.
-        if self.is_outdated(bundle, spec, observer, &task.claims, cluster) {
+        if self.is_outdated(bundle, spec, observer, cluster) {
             return Err(
                 NoResponse::never("the task's observations were made under an earlier version of the plugin").into()
             );
@@ -82,16 +80,8 @@ impl Authority {
     }
 
     /// Whether the task's bundle would sign what another `bundle` has found, although that was the whole answer or is known to be faulty.
-    pub fn is_outdated(
-        &self,
-        bundle: B256,
-        spec: &TaskSpec,
-        observer: &dyn Observer,
-        claims: &Claims,
-        cluster: &dyn Cluster,
-    ) -> bool {
-        bundle != spec.bundle_digest
-            && (observer.requires_agreement() || self.check_version(bundle, self.rules(claims), cluster).is_err())
+    pub fn is_outdated(&self, bundle: B256, spec: &TaskSpec, observer: &dyn Observer, cluster: &dyn Cluster) -> bool {
+        bundle != spec.bundle_digest && (observer.requires_agreement() || self.check_version(bundle, cluster).is_err())
     }
 
     /// Says why valid entries have too little stake for this operator, whatever the task's thresholds are.

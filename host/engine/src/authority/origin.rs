@@ -8,9 +8,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
-use eigenshift_ledger::{Rules, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, TaskIndex, TaskSpec, frame, keccak256};
 use futures::StreamExt;
@@ -106,7 +106,6 @@ impl Authority {
         trigger: &TriggerId,
         block: BlockRef,
         logic: &dyn Callbacks,
-        rules: Rules,
         cluster: &dyn Cluster,
     ) -> Result<Option<NewTask>, NoResponse> {
         let Some(id) = QuestionId::of_trigger(trigger, block.number) else { return Ok(None) };
@@ -116,7 +115,7 @@ impl Authority {
         }
         let source =
             logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
-        let mut feeds = feeds(rules, logic).await.map_err(call_failed)?;
+        let mut feeds = feeds(logic).await.map_err(call_failed)?;
         feeds.retain(|feed| feed.source.is_none() || !feed.is_empty());
         let event = self.own.events.find(&*self.own.chain, &feeds, &id, self.now()).await.map_err(NoResponse::later)?;
         let event = event
@@ -172,18 +171,11 @@ pub(crate) struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    pub(super) fn rules(&self) -> Rules {
-        self.authority.rules(self.claims)
-    }
-
     /// Checks that the request, and its task if there is one, follow from the trigger.
     #[eigenshift_env::boxed]
     pub async fn check(&self) -> Result<(), NoResponse> {
         let own = &self.authority.own;
         self.task.map_or(Ok(()), |task| check_submits_flag(task, self.logic))?;
-        if own.identity.epoch.0 > 0 && !self.rules().allows_successors() {
-            return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
-        }
         let has_created = |task: &Candidate| self.authority.origins.created.contains(&digest(self.trigger, &task.spec));
         match (self.trigger, self.logic.source()) {
             (TriggerId::Event { .. }, _) => self.check_event().await,
@@ -214,15 +206,14 @@ impl Origin<'_> {
     /// recovered). An operator may have signed responses under those indexes, and then lost its signing guard.
     fn is_own_index(&self) -> bool {
         let Some(task) = self.task else { return true };
-        let is_split = task.has_split_indexes
-            || (self.rules().splits_task_indexes() && self.logic.numbering() == Some(Numbering::Contract));
+        let is_split = task.has_split_indexes || self.logic.numbering() == Some(Numbering::Contract);
         let index = if is_split { task.spec.index & !CLUSTER_INDEX_FLAG } else { task.spec.index };
         first_index(self.authority.own.identity.epoch).is_some_and(|first| index >= first)
     }
 
     fn matches_index(&self, new: &NewTask) -> bool {
         (new.index.is_none() && self.may_keep_index)
-            || self.task.is_none_or(|task| is_in_range(self.rules(), self.logic, new.index, task.spec.index))
+            || self.task.is_none_or(|task| is_in_range(self.logic, new.index, task.spec.index))
     }
 
     fn matches(&self, new: &NewTask) -> bool {
@@ -258,8 +249,7 @@ impl Origin<'_> {
 
     /// Checks that the plugin derives the task from its event.
     pub async fn check_request(&self) -> Result<(), NoResponse> {
-        let own =
-            self.authority.task_of_event(self.trigger, self.block, self.logic, self.rules(), self.cluster).await?;
+        let own = self.authority.task_of_event(self.trigger, self.block, self.logic, self.cluster).await?;
         let new = own.filter(|new| self.matches(new)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
         let Some(task) = self.task else { return Ok(()) };
         if new.index.is_none() && !self.is_own_index() {
@@ -267,7 +257,7 @@ impl Origin<'_> {
         }
         if new.index.is_none()
             && !self.may_keep_index
-            && !may_assign(self.rules(), self.logic, self.trigger, task.spec.index, false).await.map_err(call_failed)?
+            && !may_assign(self.logic, self.trigger, task.spec.index, false).await.map_err(call_failed)?
         {
             return Err(NoResponse::invalid(CONTRACTS_INDEX));
         }
@@ -303,7 +293,6 @@ impl Origin<'_> {
 
     async fn check_timer_or_request(&self, source: &dyn TaskSource, has_created: bool) -> Result<(), NoResponse> {
         let Self { logic, block, .. } = *self;
-        let rules = self.rules();
         let (trigger, is_exact) = match schedule_of(source, self.trigger) {
             Some((schedule, start)) => (self.check_slot(&schedule, start).await?, true),
             None => self.check_timer(source).and_then(|()| self.likely_trigger(source))?,
@@ -320,23 +309,22 @@ impl Origin<'_> {
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
         }
-        // A leader of release 0.5 supplies no trigger before the task exists, so a plugin that takes such triggers is believed.
+        // An observer does not ask for the trigger before the task exists, so a plugin that takes such triggers is believed.
         let takes_requests = matches!(trigger, Trigger::Request(_)) && logic.applications().is_some();
         let is_taken = takes_requests || !matches!(own, Ok(TriggerPlan::Ignore(_) | TriggerPlan::Transact(_)));
         if self.task.is_none() && is_taken {
             return Ok(());
         }
-        let why = if ignores_trigger_kind(rules, logic, source, block, &trigger, &own).await? {
+        let why = if ignores_trigger_kind(logic, source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
         } else if matches!(own, Ok(TriggerPlan::Transact(_))) || self.is_numbered_by_contract(source).await? {
             CONTRACTS_INDEX
         } else if matches!((&trigger, &own), (Trigger::Timer { .. }, Ok(TriggerPlan::Create(_))))
             && source.is_reproducible()
-            && rules.supplies_triggers()
         {
             TASK_MISMATCH
         } else if !matches!(own, Ok(TriggerPlan::Create(_)))
-            && only_serves_contracts(rules, logic)
+            && only_serves_contracts(logic)
             && !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty()
         {
             // Otherwise a leader could have an event's question answered at a block of its choice.
@@ -346,7 +334,7 @@ impl Origin<'_> {
         };
         // The plugin may create tasks only for certain payloads or slots. In that case the leader that created the task can supply the
         // trigger that it used.
-        if !is_exact && self.is_later_attempt && rules.retries_slots_and_requests() {
+        if !is_exact && self.is_later_attempt {
             return Box::pin(self.check_retried(source)).await;
         }
         let supplied = match is_exact {
@@ -397,16 +385,14 @@ pub(super) fn first_timer(source: &dyn TaskSource) -> Option<String> {
     timer.or_else(|| source.schedules().first().map(|schedule| name_of(schedule).to_owned()))
 }
 
-/// Whether the plugin submits on chain and takes no requests of applications, in a cluster whose leaders can prove
-/// where a task comes from.
-fn only_serves_contracts(rules: Rules, logic: &dyn Callbacks) -> bool {
-    rules.supplies_triggers() && logic.submission().is_some() && logic.applications().is_none()
+/// Whether the plugin submits on chain and takes no requests of applications.
+fn only_serves_contracts(logic: &dyn Callbacks) -> bool {
+    logic.submission().is_some() && logic.applications().is_none()
 }
 
 /// Whether the plugin ignores this kind of trigger regardless of content, and gets its tasks from timers or events instead. `own` is what
 /// this node's plugin returned for `trigger`.
 async fn ignores_trigger_kind(
-    rules: Rules,
     logic: &dyn Callbacks,
     source: &dyn TaskSource,
     block: BlockRef,
@@ -424,7 +410,7 @@ async fn ignores_trigger_kind(
         return Ok(false);
     }
     // A faulty version may have lost its filters, while its contract still has questions that a forged task could answer.
-    if only_serves_contracts(rules, logic) {
+    if only_serves_contracts(logic) {
         return Ok(true);
     }
     let has_source_events =

@@ -23,7 +23,7 @@ const SUPERSEDED: &str = "the task's slot was superseded more than ten minutes b
 const STALE_BLOCK: &str = "the task's reference block is much older than its slot";
 
 impl Origin<'_> {
-    /// Checks that a timer's slot has begun. A leader of release 0.1 may have a wrong clock, so this allows for more than a schedule does.
+    /// Checks that a timer's slot has begun. A stored task may come from a leader with a wrong clock, so this allows for more than a schedule does.
     /// The slot of a timer in the manifest must also be recent.
     pub(super) fn check_timer(&self, source: &dyn TaskSource) -> Result<(), NoResponse> {
         let TriggerId::Timer { name, start } = self.trigger else { return Ok(()) };
@@ -64,7 +64,7 @@ impl Origin<'_> {
         } else if schedule.is_some() {
             Err(NoResponse::invalid(STALE_BLOCK))
         } else {
-            // A leader of release 0.1 may fire a timer by a wrong clock.
+            // An honest leader may fire a timer by a wrong clock.
             Err(NoResponse::never(STALE_BLOCK))
         }
     }

@@ -134,7 +134,7 @@ impl Authority {
         }
         let curve = if let Scheme::Bls(curve) = scheme { curve } else { Default::default() };
         // An open task keeps its quorums when the settings change.
-        Ok(Scope { registry: claims.registry, curve, quorums: quorums.numbers.clone(), rules: self.rules(claims) })
+        Ok(Scope { registry: claims.registry, curve, quorums: quorums.numbers.clone() })
     }
 
     async fn scope_and_header(&self, spec: &TaskSpec, claims: &Claims) -> Result<(Scope, Header), NoResponse> {

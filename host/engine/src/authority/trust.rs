@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use eigenshift_ledger::Rules;
 use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::publishers::{Publishers, Shortfall};
 use eigenshift_types::{Address, B256, Service, frame, keccak256};
@@ -127,12 +126,10 @@ impl Authority {
         self.pins.note_release(bundle, publication, !allows_rollback, untrusted).await
     }
 
-    /// Whether a release with `rollback = false` has a later signed sequence than `bundle`. Before ledger version 5, a task cannot move to
-    /// another bundle, so nothing is barred.
+    /// Whether a release with `rollback = false` has a later signed sequence than `bundle`.
     pub fn is_barred(
         &self,
         bundle: B256,
-        rules: Rules,
         publication: impl FnOnce() -> Option<Publication>,
     ) -> Result<bool, TermsError> {
         let bar = self.pins.read(|record| {
@@ -140,16 +137,12 @@ impl Authority {
             let is_newest = record.newest_release.as_ref().is_some_and(|(newest, _)| *newest == bundle);
             record.min_sequence.filter(|bar| !is_newest && record.admitted != Some((bundle, *bar)))
         })?;
-        let Some(bar) = bar.filter(|_| rules.has_durable_questions()) else { return Ok(false) };
+        let Some(bar) = bar else { return Ok(false) };
         Ok(!publication().is_some_and(|known| known.sequence >= bar && self.is_published(bundle, &known)))
     }
 
-    pub(super) fn check_version(&self, bundle: B256, rules: Rules, cluster: &dyn Cluster) -> Result<(), NoResponse> {
-        if self.is_barred(bundle, rules, || cluster.publication(bundle))? {
-            Err(NoResponse::never(BARRED))
-        } else {
-            Ok(())
-        }
+    pub(super) fn check_version(&self, bundle: B256, cluster: &dyn Cluster) -> Result<(), NoResponse> {
+        if self.is_barred(bundle, || cluster.publication(bundle))? { Err(NoResponse::never(BARRED)) } else { Ok(()) }
     }
 }
 

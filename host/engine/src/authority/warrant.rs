@@ -66,7 +66,7 @@ impl<'a> Warrant<'a> {
         calls: &LongCalls,
         time_left: impl FnOnce() -> Option<Duration>,
     ) -> Result<Result<Draft<'a>, CallError>, Ticket> {
-        let responses = if self.attempt.needs_long_call(self.logic.as_ref()) {
+        let responses = if Attempt::needs_long_call(self.logic.as_ref()) {
             let candidate = self.attempt.candidate;
             let key = CallKey::of_response(&candidate.trigger, &candidate.spec);
             let logic = Arc::clone(&self.logic);
@@ -84,7 +84,7 @@ impl<'a> Warrant<'a> {
     /// Signs only what the aggregator's callback derives from the responses, so nothing that the aggregator would reject. Returns the
     /// signatures once the signing guard has persisted the responses.
     async fn sign_all(&self, responses: Vec<Signable>) -> Result<Vec<SignedResponse>, SignError> {
-        let Attempt { authority, candidate, cluster, question, key, rules, .. } = *self.attempt;
+        let Attempt { authority, candidate, cluster, question, key, .. } = *self.attempt;
         let spec = &candidate.spec;
         let max = candidate.claims.keys_per_task.min(self.logic.max_keys());
         if responses.is_empty() || responses.len() > max {
@@ -105,17 +105,17 @@ impl<'a> Warrant<'a> {
             return Err(SignError::Guard(GuardError::Recovering));
         }
         // A fix may have become active during the call.
-        if self.former_domains.is_none() && authority.check_version(spec.bundle_digest, rules, cluster).is_err() {
+        if self.former_domains.is_none() && authority.check_version(spec.bundle_digest, cluster).is_err() {
             return refuse(super::trust::BARRED);
         }
-        let answer = rules.locks_answers().then(|| Answer {
+        let answer = Answer {
             question,
             bundle: spec.bundle_digest,
             messages: responses.iter().map(|response| (response.key.clone(), response.digest)).collect(),
             domains: self.former_domains.clone().unwrap_or_default(),
             request: (question.task.event_block.is_some() && !self.observations.is_empty())
                 .then(|| spec.request.clone()),
-        });
+        };
         let bls = key.secret.clone();
         let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
@@ -135,7 +135,7 @@ impl<'a> Warrant<'a> {
         };
         let dropped = self.dropped.clone();
         let signed =
-            own.guard.record_answer(&own.io_pool, question.task, sign_responses, dropped, answer, linger).await?;
+            own.guard.record_answer(&own.io_pool, question.task, sign_responses, dropped, Some(answer), linger).await?;
         authority.complete(key, spec, signed).await.map_err(SignError::Call)
     }
 

@@ -6,9 +6,8 @@ use eigenshift_chain::Chain;
 use eigenshift_chain::source::search::boundary;
 use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
-use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
-use eigenshift_ledger::{Rules, Settings};
+use eigenshift_ledger::{FIRST_RUNNABLE_VERSION, Settings};
 use eigenshift_types::{B256, Epoch, Service, TaskIndex};
 
 use super::AvsHandle;
@@ -104,9 +103,7 @@ pub async fn plan(
         let reference_lag = settings.reference_lag.min(max_reference_lag);
         settings = Settings { ledger_version, quorums, confirmations, reference_lag, ..settings };
     }
-    let oldest = settings.ledger_version;
-    settings.ledger_version =
-        (oldest..=LEDGER_VERSION).find(|next| Rules::of(*next).allows_successors()).unwrap_or(oldest);
+    settings.ledger_version = settings.ledger_version.max(FIRST_RUNNABLE_VERSION);
     let deadline_ms = deadline_of(&settings);
     let problem = settings.problem().or(deadline_problem(&settings, deadline_ms));
     if let Some(why) = problem.or(threshold_problem(&settings, publisher_threshold)) {

@@ -154,10 +154,9 @@ pub(super) struct Examiner<'a> {
     rosters: BTreeMap<Terms<'a>, Roster<'a>>,
 }
 
-fn sender_fault(state: &State, issue: HealthIssue) -> Option<Fault> {
-    let is_exact = issue == HealthIssue::NoFunds && state.rules().has_detailed_health_issues();
-    let cause = if is_exact { Cause::NoFunds } else { Cause::CannotSend };
-    issue.prevents_payment().then(|| Fault::new(cause, issue.describe(state.version())))
+fn sender_fault(issue: HealthIssue) -> Option<Fault> {
+    let cause = if issue == HealthIssue::NoFunds { Cause::NoFunds } else { Cause::CannotSend };
+    issue.prevents_payment().then(|| Fault::new(cause, issue.describe()))
 }
 
 impl<'a> Examiner<'a> {
@@ -178,7 +177,7 @@ impl<'a> Examiner<'a> {
         let mut examiner = Self { avs, state, local, circumstances, guarded, rosters: BTreeMap::new() };
         let senders = state.members.iter().filter(|(_, member)| !member.down).filter_map(|(node, member)| {
             let reported = examiner.node_report(*node).and_then(|report| report.sender.clone());
-            Some((*node, reported.or_else(|| sender_fault(state, *member.obstacles.get(node)?))?))
+            Some((*node, reported.or_else(|| sender_fault(*member.obstacles.get(node)?))?))
         });
         examiner.circumstances.senders = senders.collect_tree();
         examiner
@@ -198,7 +197,7 @@ impl<'a> Examiner<'a> {
             return Some(fault);
         }
         let issue = *member.obstacles.get(&node)?;
-        let description = issue.describe(self.state.version());
+        let description = issue.describe();
         match issue {
             HealthIssue::NoBundle => {
                 let reports = self.state.bundle_reports.get(&self.state.bundle);
@@ -287,9 +286,8 @@ impl<'a> Examiner<'a> {
     fn pace(&self, open: &Open<'_>) -> Pace {
         let ctx = &self.avs.ctx;
         let Some(task) = open.task.filter(|task| task.is_unsettled()) else {
-            let is_untried = open.task.map_or(self.local.is_just_activated, |task| {
-                task.spec.bundle_digest != self.state.bundle && self.state.rules().has_durable_questions()
-            });
+            let is_untried =
+                open.task.map_or(self.local.is_just_activated, |task| task.spec.bundle_digest != self.state.bundle);
             return if is_untried { Pace::Superseded } else { Pace::Waiting };
         };
         let age = ctx.age(task.id());
@@ -390,7 +388,7 @@ impl AvsHandle {
         Ok(Reports { node: NodeReport { sender, bundle: local.report.bundle }, questions })
     }
 
-    /// Asks the members that are up. Those of release 0.3 and earlier do not know the request.
+    /// Asks the members that are up.
     pub(super) async fn ask_members(&self, asked: Vec<(TriggerId, u64)>) -> Round {
         let ctx = &self.ctx;
         let (members, activations): (Vec<NodeId>, u64) = self.read(|state| {

@@ -30,7 +30,7 @@ use crate::replication::ledger::CommandError;
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::RequestCode;
 
-/// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
+/// A node's request for a challenge.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChallengeRequest {
@@ -99,11 +99,6 @@ pub enum JoinError {
     /// A join authorization is valid for one join, for seven days, and only until the operator joins with a newer one.
     #[error("the join authorization is no longer valid: {0}")]
     OldStatement(&'static str),
-    /// Nodes of release 0.1 accept only joins that the operator key has just signed.
-    #[error(
-        "to accept a join authorization, the leader and a majority of voters need release 0.2; ask the operators to upgrade node {0}"
-    )]
-    OldMembers(String),
     /// The operator registry, or the AVS's plugin, does not know the account as an operator.
     #[error("the account is not registered as an operator of the AVS at this node's head")]
     NotRegistered,
@@ -115,12 +110,6 @@ pub enum JoinError {
     /// The member could not connect to the operator's node. A firewall may block the port, or the URL is wrong.
     #[error("{url} cannot be reached from here: {why}; correct the URL, or open the port")]
     Unreachable { url: String, why: String },
-    /// A leader of release 0.2 cannot reach a member without a listener. Only ledger version 4 guarantees that no node of that release
-    /// leads.
-    #[error(
-        "outbound-only needs ledger version 4, and the cluster has version {0}; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
-    )]
-    OutboundOnlyTooEarly(u32),
     /// The node is the only voter with a listener, so no other node could lead.
     #[error(
         "this node is the last voter with a listener, and cannot become outbound-only; set raft-url and http-url instead, until another operator with open ports votes"
@@ -166,12 +155,10 @@ impl JoinError {
             Self::RetiredKey(_) => "retired-key",
             Self::BadProof => "bad-proof",
             Self::OldStatement(_) => "old-statement",
-            Self::OldMembers(_) => "members-too-old",
             Self::StaleBlock(_) => "stale-block",
             Self::NotRegistered => "not-registered",
             Self::BadUrl(_) => "bad-url",
             Self::Unreachable { .. } => "unreachable-url",
-            Self::OutboundOnlyTooEarly(_) => "outbound-only-too-early",
             Self::LastReachableVoter => "last-reachable-voter",
             Self::OtherUrl(_) => "url-mismatch",
             Self::UnknownMember(_) => "unknown-member",
@@ -198,9 +185,7 @@ impl JoinError {
             | Self::WrongCluster
             | Self::TooOld(_)
             | Self::OldStatement(_)
-            | Self::OldMembers(_)
             | Self::StaleBlock(_)
-            | Self::OutboundOnlyTooEarly(_)
             | Self::LastReachableVoter
             | Self::OtherUrl(_)
             | Self::Ledger { .. }
@@ -298,9 +283,7 @@ impl Joins {
     pub(super) async fn check_message(&self, signed: &SignedJoin, recent: BlockRef) -> Result<(), JoinError> {
         let join = &signed.join;
         let signer = signed.signer().ok_or(JoinError::BadSignature)?;
-        let allows_delegates = self.ctx.setting(|settings| {
-            settings.rules().allows_delegated_joins() && settings.registry.has_permission_controller()
-        });
+        let allows_delegates = self.ctx.setting(|settings| settings.registry.has_permission_controller());
         if signer != join.operator && !allows_delegates {
             return Err(JoinError::BadSignature);
         }
@@ -311,9 +294,8 @@ impl Joins {
         check_url(&join.raft_url, &["https", "http"])?;
         // Task responses are sent to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
-        let version = self.ctx.ledger.read(State::version);
-        if join.is_outbound_only() && !self.ctx.rules().allows_outbound_only() {
-            return Err(JoinError::OutboundOnlyTooEarly(version));
+        if !self.ctx.rules().is_runnable() {
+            return Err(JoinError::not_now(crate::rpc::requests::OLD_LEDGER));
         }
         let lookup = self.lookups.allow(&self.ctx, join.operator, signer).await.ok_or(JoinError::Busy)?;
         let chain = &self.ctx.chain;
@@ -340,9 +322,7 @@ impl Joins {
 
     /// Checks on chain that the signer of a join acts for the operator.
     async fn check_signer(&self, operator: Address, signer: Address) -> Result<(), JoinError> {
-        // Where nobody else can sign, a refusal would lock the operator out.
-        let is_only_signer = signer == operator && !self.ctx.rules().allows_delegated_joins();
-        if is_only_signer || self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
+        if self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
             return Ok(());
         }
         Err(if signer == operator {

@@ -19,8 +19,7 @@ use super::statement::ProvenJoin;
 use crate::peers::bodies::TaskRequest;
 use crate::peers::request::Timed;
 use crate::peers::{self, PeerError, messages};
-use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::settings::FIRST_RELEASE;
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::answers::Answer;
 use crate::telemetry::counters::Counter;
@@ -113,9 +112,7 @@ impl AvsHandle {
                 Some(leader) => {
                     match self.ctx.group.unless_replaced(leader, self.ask_leader::<R>(leader, request)).await {
                         None => Err(not_leader("the leader has been replaced")),
-                        Some(Err(AskError::Refused { code, message, .. })) => {
-                            Err(RequestError::from_leader(code, message))
-                        }
+                        Some(Err(AskError::Refused { code, message, .. })) => Err(RequestError::new(&code, message)),
                         Some(reply) => reply.map_err(|error| {
                             self.health.suspect_leader();
                             not_leader(&error.to_string())
@@ -225,16 +222,7 @@ impl AvsHandle {
             let repeated = self.admit_via_leader(leader, proven).await;
             return repeated.map_err(|other| if matches!(other, JoinError::NotNow(_)) { other } else { error });
         }
-        let admitted = self.admit_via_leader(leader, proven).await;
-        if admitted.as_ref().is_err_and(|error| error.code() == requests::UNKNOWN) {
-            self.ballot.survey().await;
-            let voters = self.read(|state| state.voters.clone()).into_iter();
-            let outdated_voters = voters.filter(|voter| self.ballot.release(*voter).as_deref() == Some(FIRST_RELEASE));
-            return Err(JoinError::OldMembers(
-                outdated_voters.map(|voter| voter.to_string()).collect::<Vec<_>>().join(", "),
-            ));
-        }
-        admitted
+        self.admit_via_leader(leader, proven).await
     }
 
     async fn admit_via_leader(&self, leader: NodeId, proven: ProvenJoin) -> Result<Joined, JoinError> {

@@ -149,6 +149,12 @@ impl AvsHandle {
         eigenshift_consensus::StateMachine::restore(&mut self.replica.clone(), &state.snapshot())
     }
 
+    /// Leaves only the responses in this node's guard, as releases 0.1 and 0.2 wrote it.
+    #[cfg(feature = "byzantine")]
+    pub fn strip_guard(&self) -> Result<(), crate::signing::guard::GuardError> {
+        self.ctx.guard.keep_only_responses()
+    }
+
     /// Index of the last entry that this node has applied. The receiver wakes after each batch of entries.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {

@@ -89,11 +89,7 @@ fn find_waiting(state: &State, name: QuestionName) -> Result<QuestionId, Request
         QuestionName::Task(index) => waiting.task == Some(index),
         QuestionName::Event(block, log_index) => (id.position.block, id.position.log_index) == (block, log_index),
     });
-    let why = if !state.rules().has_question_queue() {
-        "questions wait only on ledger version 4 or later: run `eigenshift cluster upgrade`"
-    } else {
-        "no such question is waiting; `eigenshift task questions` lists those that are. A closed question is never retried"
-    };
+    let why = "no such question is waiting; `eigenshift task questions` lists those that are. A closed question is never retried";
     found.map(|(id, _)| *id).ok_or_else(|| RequestCode::UnknownQuestion.error(why))
 }
 
@@ -160,7 +156,7 @@ fn latest_closings(closed: &VecDeque<Closed>) -> Vec<Closed> {
 fn sweep_status(state: &State) -> Option<SweepStatus> {
     let queue = &state.queue;
     let cursor = queue.cursor.map_or(state.start_block(), |cursor| cursor.block);
-    (state.rules().sweeps_on_activation() && state.deadline_ms().is_some()).then(|| SweepStatus {
+    state.deadline_ms().map(|_| SweepStatus {
         floor: queue.durable.floor.map_or(cursor, |floor| floor.block),
         next: queue.durable.sweep.map(|sweep| sweep.block),
         cursor,

@@ -11,10 +11,6 @@ use strum::VariantArray;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::TriggerError;
 
-/// Release 0.2 reports a revert as `not-now`, with the revert reason between this prefix and suffix.
-const REVERT_PREFIX_0_2: &str = "the contract refuses the transaction that creates the task: ";
-const REVERT_SUFFIX_0_2: &str = "; correct the request, unless that reason passes";
-
 /// One sample value of each [`TriggerError`] variant, for looking up a code. Omits variants that share their code with a [`RequestCode`],
 /// and forbidden transactions.
 fn trigger_errors() -> impl Iterator<Item = TriggerError> {
@@ -56,15 +52,6 @@ impl RequestError {
     pub(super) fn is_observing(&self) -> bool {
         self.code == TriggerError::Observing.code()
     }
-
-    /// Converts the leader's rejection of a forwarded request into an error.
-    pub(super) fn from_leader(code: String, message: String) -> Self {
-        let error = Self::new(&code, message);
-        match error.message.strip_prefix(REVERT_PREFIX_0_2).and_then(|rest| rest.strip_suffix(REVERT_SUFFIX_0_2)) {
-            Some(reason) if error.is(RequestCode::NotNow) => TriggerError::Reverted(reason.to_owned()).into(),
-            _ => error,
-        }
-    }
 }
 
 impl From<TriggerError> for RequestError {
@@ -83,7 +70,7 @@ mod tests {
 
     fn forwarded(error: TriggerError) -> RequestError {
         let Refusal { code, message } = Refusal::from(RequestError::from(error));
-        RequestError::from_leader(code, message)
+        RequestError::new(&code, message)
     }
 
     #[test]
@@ -101,17 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn rejections_by_a_leader_of_release_0_2_are_classified_like_current_ones() {
-        let received = |code: &str, message: &str| RequestError::from_leader(code.to_owned(), message.to_owned());
-        let revert = "the contract refuses the transaction that creates the task: Paused(); correct the request, unless that reason passes";
-        assert_eq!(received("not-now", revert), forwarded(TriggerError::Reverted("Paused()".to_owned())));
-        assert!(!received("not-now", revert).is_transient());
-        assert!(received("not-now", "block 7 is not known").is_transient());
-        assert!(received("plugin-busy", "").is_transient());
-    }
-
-    #[test]
     fn an_unknown_code_is_permanent() {
-        assert!(!RequestError::from_leader("from-a-later-release".to_owned(), String::new()).is_transient());
+        assert!(!RequestError::new("from-a-later-release", "").is_transient());
     }
 }

@@ -15,14 +15,15 @@ use crate::bundles::{activate, fetch};
 use crate::health::reaches;
 use crate::peers::bodies::{Ack, TaskRequest};
 use crate::peers::messages::{Incoming, RequestKind};
-use crate::rpc::requests::{RequestCode, RequestError, refusal};
+use crate::rpc::requests::{OLD_LEDGER, RequestCode, RequestError, refusal};
 use crate::tasks::create::{planned, standing};
 use crate::tasks::observe::parked;
 use crate::tasks::signer::batch_relay;
 use crate::telemetry::times::millis;
 use crate::util::coalescer::MAX_GROUP_ITEMS;
 
-/// False for requests that idle members send routinely, and whose replies do not depend on the newest block.
+/// False for requests that idle members send routinely, and whose replies do not depend on the newest block. They commit
+/// a node to nothing, so it also serves them on an old ledger.
 const fn needs_head(kind: RequestKind) -> bool {
     use RequestKind::{Applied, BundlePart, Disk, Findings, Opposes, Reaches, Stance, StatePart, Time};
     !matches!(kind, Applied | BundlePart | Disk | Findings | Opposes | Reaches | Stance | StatePart | Time)
@@ -48,6 +49,9 @@ impl AvsHandle {
         let kind = RequestKind::from_name(kind).ok_or_else(|| RequestCode::UnknownRequest.refusal(kind))?;
         let incoming = kind.decode(body)?;
         if needs_head(kind) {
+            if kind != RequestKind::Head && !self.ctx.rules().is_runnable() {
+                return Err(RequestCode::NotNow.refusal(OLD_LEDGER));
+            }
             self.ctx.refresh_head().await;
         }
         Ok(match incoming {

@@ -291,6 +291,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         counters: Counters::default(),
         unrepeated_scans: AtomicU64::new(0),
         is_idle: AtomicBool::new(false),
+        runnable: tokio::sync::OnceCell::new(),
         slow: SlowWork::default(),
         long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         stop,
@@ -408,17 +409,17 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     });
 
     // Tasks.
-    ctx.spawn_supervised(runner.certifier.clone(), Certifier::run);
-    ctx.spawn_supervised(runner, Runner::run);
-    ctx.spawn_supervised(observing, ObservationService::run);
-    ctx.spawn_supervised(ctx.clone(), prune::run);
-    ctx.spawn_supervised((ctx.clone(), result_store), |(ctx, store)| release::run(ctx, store));
-    ctx.spawn_supervised(ctx.clone(), super::tables::watch);
-    ctx.spawn_supervised(handle.intake.clone(), Intake::run);
-    ctx.spawn_supervised(handle.shared_map.clone(), keeper::run);
-    ctx.spawn_supervised((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));
-    ctx.spawn_supervised((outbox.clone(), backlog.clone()), |(outbox, backlog)| demand::run(outbox, backlog));
-    ctx.spawn_supervised((outbox, reorg_signal.subscribe()), |(outbox, reorgs)| manager::run(outbox, reorgs));
+    ctx.spawn_worker(runner.certifier.clone(), Certifier::run);
+    ctx.spawn_worker(runner, Runner::run);
+    ctx.spawn_worker(observing, ObservationService::run);
+    ctx.spawn_worker(ctx.clone(), prune::run);
+    ctx.spawn_worker((ctx.clone(), result_store), |(ctx, store)| release::run(ctx, store));
+    ctx.spawn_worker(ctx.clone(), super::tables::watch);
+    ctx.spawn_worker(handle.intake.clone(), Intake::run);
+    ctx.spawn_worker(handle.shared_map.clone(), keeper::run);
+    ctx.spawn_worker((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));
+    ctx.spawn_worker((outbox.clone(), backlog.clone()), |(outbox, backlog)| demand::run(outbox, backlog));
+    ctx.spawn_worker((outbox, reorg_signal.subscribe()), |(outbox, reorgs)| manager::run(outbox, reorgs));
     // Leadership. These loops keep state across terms, so they do not run as workers.
     let sources = intake::TriggerSources {
         ctx: ctx.clone(),
@@ -429,19 +430,19 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timers: options.timers,
         reorgs: reorg_signal,
     };
-    ctx.spawn_supervised(sources.clone(), intake::source_chains::run);
-    ctx.spawn_supervised(sources, intake::run);
+    ctx.spawn_worker(sources.clone(), intake::source_chains::run);
+    ctx.spawn_worker(sources, intake::run);
     let checkpoints = file(options.directory.join("tally.json"));
-    ctx.spawn_supervised((queue.clone(), checkpoints), |(queue, file)| tally::run(queue, file));
-    ctx.spawn_supervised((queue, handle.creator.clone()), |(queue, creator)| driver::run(queue, creator));
-    ctx.spawn_supervised(ctx.clone(), stake::run);
-    ctx.spawn_supervised(ctx.clone(), work::run);
-    ctx.spawn_supervised(ctx.clone(), membership::run);
+    ctx.spawn_worker((queue.clone(), checkpoints), |(queue, file)| tally::run(queue, file));
+    ctx.spawn_worker((queue, handle.creator.clone()), |(queue, creator)| driver::run(queue, creator));
+    ctx.spawn_worker(ctx.clone(), stake::run);
+    ctx.spawn_worker(ctx.clone(), work::run);
+    ctx.spawn_worker(ctx.clone(), membership::run);
     // Health, membership and settings.
     ctx.spawn_supervised((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
-    ctx.spawn_supervised(audit, Audit::run);
-    ctx.spawn_supervised(backlog, Backlog::run);
-    ctx.spawn_supervised(health.clone(), impeach::run);
+    ctx.spawn_worker(audit, Audit::run);
+    ctx.spawn_worker(backlog, Backlog::run);
+    ctx.spawn_worker(health.clone(), impeach::run);
     ctx.spawn_supervised(health.clone(), reach::run);
     let is_outbound_only = options.urls.is_outbound_only();
     ctx.spawn_supervised(health.clone(), move |health| inbound::run(health, is_outbound_only));
@@ -463,9 +464,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));
         ctx.spawn_supervised((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
-        ctx.spawn_supervised(bundles.clone(), suspects::run);
-        ctx.spawn_supervised(bundles, shadow::run);
-        ctx.spawn_supervised(ctx.clone(), disagreements::run);
+        ctx.spawn_worker(bundles.clone(), suspects::run);
+        ctx.spawn_worker(bundles, shadow::run);
+        ctx.spawn_worker(ctx.clone(), disagreements::run);
     }
     Ok(handle)
 }

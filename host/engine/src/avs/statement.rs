@@ -1,8 +1,8 @@
 //! Joins with a join authorization (`statement`), for operators whose key is not on the node.
 //!
 //! The operator signs the usual join message in a wallet, up to a week in advance. The node key in the message then signs a
-//! challenge and a recent block. Only the operator's message is committed to the ledger, so members of release 0.1
-//! can apply the join. See `docs/internals/protocol.md`, "Membership".
+//! challenge and a recent block. Only the operator's message is committed to the ledger.
+//! See `docs/internals/protocol.md`, "Membership".
 
 use std::sync::Arc;
 

@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use eigenshift_ledger::queue::{Closing, Intake, Mark, Position, QuestionId, Queue, Waiting};
-use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
-use eigenshift_ledger::{Phase, Rules, Settings, State, majority};
+use eigenshift_ledger::{FIRST_RUNNABLE_VERSION, Phase, Settings, State, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, CollectTree, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
@@ -68,7 +67,7 @@ pub struct OpenAtLoss {
     /// The oldest open questions, each as `BLOCK:LOG_INDEX` with the hash of the transaction that emitted the event.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<Vec<String>>))]
     pub oldest: Vec<(String, B256)>,
-    /// The successor answers no question from before this block. Nodes of release 0.5 and earlier do not report this.
+    /// The successor answers no question from before this block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_block: Option<u64>,
 }
@@ -88,7 +87,7 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
         let Some(id) = QuestionId::of_task(task) else { continue };
         if task.is_unsettled() {
             queue.waiting.entry(id).or_insert(Waiting { time: task.spec.reference_time, ..Waiting::default() });
-        } else if !state.rules().has_question_queue() && id.position >= from {
+        } else if !state.marks_events() && id.position >= from {
             queue.marks.insert(id.mark());
         }
     }
@@ -236,8 +235,7 @@ impl AvsHandle {
                 u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
             let queue = inherited_queue(state, from);
             // Survivors may run a release that does not know the newest version.
-            let ledger_version =
-                (state.version()..=LEDGER_VERSION).find(|next| Rules::of(*next).allows_successors())?;
+            let ledger_version = state.version().max(FIRST_RUNNABLE_VERSION);
             Some(Succession {
                 epoch: Epoch(highest_used_epoch.saturating_add(1)),
                 settings: Settings { ledger_version, ..state.settings.clone()? },
@@ -444,7 +442,7 @@ mod tests {
     #[test]
     fn a_successor_inherits_the_rejected_questions_that_a_fix_could_reopen() {
         let id = |block| QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
-        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         state.settings.as_mut().unwrap().expiry = Expiry::Ms(1_000);
         state.queue.deadline_ms = 9_000;
         for block in 1..=5 {

@@ -213,9 +213,6 @@ impl AvsHandle {
     pub async fn unlock(&self, unlock: Unlock) -> Result<Unlocked, RequestError> {
         let ctx = &self.ctx;
         let scope = unlock.scope;
-        if !ctx.rules().locks_answers() {
-            return Err(refused("unlocking needs ledger version 5: run `eigenshift cluster upgrade`"));
-        }
         let (bundle, mut candidates) = self.read(|state| (state.bundle, self.unlock_candidates(state)));
         let permit = scope.permit(bundle);
         candidates.retain(|candidate| !(permit.answers_again && candidate.is_certified));

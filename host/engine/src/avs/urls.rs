@@ -140,9 +140,6 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
 
 /// Why a member cannot become outbound-only now.
 fn outbound_only_refusal(state: &State, node: NodeId) -> Option<JoinError> {
-    if !state.rules().allows_outbound_only() {
-        return Some(JoinError::OutboundOnlyTooEarly(state.version()));
-    }
     (!state.has_reachable_voter_besides(node)).then_some(JoinError::LastReachableVoter)
 }
 

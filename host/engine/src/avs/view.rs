@@ -11,7 +11,7 @@ use tracing::Instrument;
 
 use super::{AvsHandle, reversion};
 use crate::logic::catch_panic;
-use crate::logic::observed::{Entry, agreement_warning};
+use crate::logic::observed::Entry;
 use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
 use crate::shared_map::ProofError;
@@ -62,6 +62,9 @@ impl AvsHandle {
         }
         let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey_sample());
         let (mut problems, is_empty, ()) = checks.instrument(self.span.clone()).await;
+        if !self.ctx.rules().is_runnable() {
+            problems.extend(self.status().old_ledger_problem());
+        }
         problems.extend(self.ctx.authority.pins.record().err().map(|error| error.to_string()));
         problems.extend(self.funds.unpaid().map(|why| why.to_string()));
         if is_empty {
@@ -90,24 +93,10 @@ impl AvsHandle {
             .chain(revoked)
             .chain(reversion::warning(&self.ctx))
             .chain(terms::status(&self.ctx).warnings)
-            .chain(self.agreement_warning())
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
             .chain(self.shared_map.status().and_then(|map| Some(format!("shared state: {}", map.problem?))))
             .collect()
-    }
-
-    fn agreement_warning(&self) -> Option<String> {
-        let logic = self.ctx.active_logic()?;
-        let max_bytes = logic.observer().filter(|observer| observer.requires_agreement())?.settings().max_bytes;
-        self.read(|state| {
-            let settings = state.settings.as_ref()?;
-            let threshold = *settings.quorums.thresholds.iter().max()?;
-            // An operator raises the required stake by registering, even if it never joins.
-            let set = state.latest_set.and_then(|digest| state.sets.get(&digest));
-            let operators = set.map_or(0, |set| set.operators.len()).max(state.members.len());
-            agreement_warning(state.rules(), settings.max_request_bytes as usize, max_bytes, threshold, operators)
-        })
     }
 
     /// What each `AvsBase` contract of the AVS says about its questions. It is up to six minutes old.

@@ -114,21 +114,16 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     shadows.chain(due).collect()
 }
 
-/// Returns the report on one bundle that the ledger lacks. Before ledger version 4, a member's first report is final, so a member that
-/// waits reports nothing.
+/// Returns the report on one bundle that the ledger lacks.
 fn report(state: &State, local: &LocalState, digest: B256, has_shadow: bool) -> Option<Action> {
     let reports = state.bundle_reports.get(&digest);
     let has_reported_ready = reports.is_some_and(|reports| reports.ready.contains(&local.node));
     let has_reported = has_reported_ready || reports.is_some_and(|reports| reports.refused.contains_key(&local.node));
-    if has_reported && !state.rules().has_revisable_bundle_reports() {
-        return None;
-    }
     let refuse = |why: &str| (!has_reported).then(|| Action::ReportRefused(digest, why.to_owned()));
     let wait = |why: &str| {
         let why: String = why.chars().take(MAX_REASON_CHARS).collect();
         let is_new = reports.and_then(|reports| reports.waiting.get(&local.node)) != Some(&why);
-        (state.rules().has_revisable_bundle_reports() && local.caught_up && is_new)
-            .then_some(Action::ReportWaiting(digest, why))
+        (local.caught_up && is_new).then_some(Action::ReportWaiting(digest, why))
     };
     if let Some(why) = local.refused.get(&digest) {
         return refuse(why);

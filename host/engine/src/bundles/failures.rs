@@ -1,5 +1,5 @@
 //! Reports to the cluster that the active plugin bundle failed to produce a response to a task on this node, and
-//! compares such failures with the previous version. From ledger version 5 on, `tasks::suspects` reports those of a trial.
+//! compares such failures with the previous version. `tasks::suspects` reports those of a trial.
 
 use std::sync::Arc;
 
@@ -18,9 +18,8 @@ use crate::logic::signer::SignError;
 use crate::logic::versions::ShadowLogic;
 use crate::telemetry::counters::Counter;
 
-/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. Once operators with a third of the stake
-/// have reported failures of the active bundle, the leader rolls the bundle back. The tasks of applications do not count: a client
-/// could otherwise roll back a plugin with a payload that makes it fail.
+/// Reports a plugin failure. During a trial, it becomes a suspect, which may cause a rollback. Otherwise the report only informs people.
+/// The tasks of applications do not count, because a client chooses their payloads.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
     let ctx = &bundles.ctx;
     let plugin_failed = match error {
@@ -54,31 +53,11 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         if !are_readable(ctx, digest, time).await {
             return ctx.counters.add(Counter::NoAnswer, "source-chain");
         }
-        // From version 5 on, this report only informs people. Before, nodes of older releases act on it.
-        let is_binding = !ctx.rules().bounds_automatic_rollback();
-        if is_binding && ctx.logic_of(&spec).is_some_and(|logic| !logic.allows_rollback()) {
-            return;
-        }
-        if is_binding && !previous_version_responds(&bundles, &spec).await {
-            return ctx.counters.add(Counter::NoAnswer, "as-before");
-        }
         ctx.counters.add(Counter::NoAnswer, "reported");
         if let Err(error) = ctx.ledger.propose(&Command::NoAnswer { task: index, reason }).await {
             tracing::warn!(task = index, "the plugin's failure was not reported to the cluster: {error}");
         }
     });
-}
-
-/// Whether the previous version produces a response to a task. Returns true if there is no previous version or it cannot be loaded, so that
-/// the failure is reported. Returns false if the comparison is rate-limited.
-async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
-    let ctx = &bundles.ctx;
-    // Rate-limit comparisons: anyone can create tasks that make the plugin fail, and each comparison loads a plugin.
-    if previous_version(ctx).is_some() && !ctx.versions.may_compare(ctx.now()) {
-        return false;
-    }
-    let Some(previous) = load_previous(bundles).await else { return true };
-    previous.answers_to_observed(&ctx.task(spec), &ctx.observations(spec)).await.is_ok()
 }
 
 /// The version that a rollback would activate.

@@ -18,13 +18,6 @@ fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
 }
 
 async fn commit_proposal(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), RequestError> {
-    // If the bundle is already proposed, older ledger versions keep the first signature, which is the removed publisher's.
-    let digest = proposal.digest;
-    let keeps_first = ledger.read(|state| !state.rules().allows_publisher_thresholds());
-    if keeps_first && ledger.read(|state| state.proposals.contains_key(&digest) && super::is_revoked(state, digest)) {
-        let message = "a publisher that was removed has proposed this bundle; raise `version` in its avs.toml";
-        return Err(RequestCode::RevokedBundle.error(message));
-    }
     match ledger.propose(&Command::ProposeBundle(Box::new(proposal))).await {
         Ok(_) => Ok(()),
         Err(CommandError::Refused { code, message }) => Err(RequestError::new(&code, message)),

@@ -33,7 +33,7 @@ impl RollbackView {
 
     /// Why the active bundle must stay, whatever the target.
     pub fn objection(&self, state: &State, set: &OperatorSet) -> Option<&'static str> {
-        if state.rules().bounds_automatic_rollback() && !self.is_trial_open {
+        if !self.is_trial_open {
             return Some("the active bundle has passed its trial, so only its publisher can roll it back");
         }
         (!active_bundle_fails_at(state, set, self.unix_ms))
@@ -48,7 +48,7 @@ impl RollbackView {
             if self.forbidding.contains(digest) {
                 return Some("a later version has `rollback = false`, so only a publisher can restore it");
             }
-            (state.rules().bounds_automatic_rollback() && !self.allowing.contains(digest))
+            (!self.allowing.contains(digest))
                 .then_some("a later version is not loaded here, and may have `rollback = false`")
         })
     }
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn no_rollback_reaches_a_version_that_a_later_one_marks_as_faulty() {
         let [faulty, fix, next] = [1, 2, 3].map(B256::repeat_byte);
-        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         let mut view =
             RollbackView { allowing: [faulty, next].into(), forbidding: [fix].into(), ..RollbackView::default() };
         state.bundle = fix;

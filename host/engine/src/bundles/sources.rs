@@ -1,10 +1,10 @@
-//! The rules that source chains, task indexes and long calls add to the replacement of a bundle.
+//! The rules that source chains and task indexes add to the replacement of a bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
-use eigenshift_ledger::{Rules, State, Task, TriggerId};
+use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{B256, CollectTree, TaskIndex};
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use super::Bundles;
 use crate::chain::feed::bounds;
 use crate::context::AvsContext;
 use crate::logic::versions::SourceEvents;
-use crate::logic::{Callbacks, Numbering, is_slow};
+use crate::logic::{Callbacks, Numbering};
 use crate::rpc::requests::{RequestCode, RequestError};
 
 /// The `lag` of each source chain whose events create tasks, by chain id.
@@ -21,10 +21,6 @@ type Lags = BTreeMap<u64, Duration>;
 /// Why a loaded bundle must not replace the active one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("events of other chains need ledger version 4: run `eigenshift cluster upgrade`")]
-    OldLedger,
-    #[error("limits.time above 10s needs ledger version 5: run `eigenshift cluster upgrade`")]
-    LongCalls,
     /// `lag` decides in which block an event becomes a question, so a change would skip events or repeat them.
     #[error(
         "it changes the `lag` of chain {0}, whose events create tasks: keep `lag`, or first deploy a version without that chain's triggers"
@@ -35,10 +31,6 @@ pub(super) enum Obstacle {
          contracts a [[subscription]] with a `from-block` that the chain will not reach before the activation"
     )]
     FormerLag(u64),
-    #[error(
-        "events of other chains beside a contract's indexes need ledger version 5: run `eigenshift cluster upgrade`"
-    )]
-    SharedIndexes,
     #[error(
         "the cluster has assigned task index {0}: set `first-index` above it, and add that to the contract's indexes"
     )]
@@ -51,32 +43,23 @@ fn lags(logic: &dyn Callbacks) -> Lags {
     chains.map(|chain| (chain.id(), chain.lag())).collect_tree()
 }
 
-fn compare(new: &Lags, active: &Lags, ledger_version: u32) -> Option<Obstacle> {
-    if !new.is_empty() && !Rules::of(ledger_version).allows_source_chains() {
-        return Some(Obstacle::OldLedger);
-    }
+fn compare(new: &Lags, active: &Lags) -> Option<Obstacle> {
     let changed = new.iter().find(|&(id, lag)| active.get(id).is_some_and(|before| before != lag));
     changed.map(|(id, _)| Obstacle::ChangedLag(*id))
 }
 
 /// Returns why a bundle must not become active. A node that has not loaded both versions cannot compare them, and has no objection.
 pub(super) fn obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
-    let (active, ledger_version) = ctx.ledger.read(|state| (state.bundle, state.version()));
-    if !Rules::of(ledger_version).allows_long_calls() && is_slow(ctx.versions.get(digest)?.as_ref()) {
-        return Some(Obstacle::LongCalls);
-    }
+    let active = ctx.ledger.read(|state| state.bundle);
     let lags_of = |digest: B256| ctx.versions.get(digest).map(|logic| lags(logic.as_ref()));
     let former_lag = || ctx.versions.lag_conflicts.get(&(digest, active)).map(Obstacle::FormerLag);
-    compare(&lags_of(digest)?, &lags_of(active).unwrap_or_default(), ledger_version)
+    compare(&lags_of(digest)?, &lags_of(active).unwrap_or_default())
         .or_else(former_lag)
         .or_else(|| index_obstacle(ctx, digest))
 }
 
 fn index_obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
     let logic = ctx.versions.get(digest).filter(|logic| logic.numbering() == Some(Numbering::Contract))?;
-    if !ctx.rules().splits_task_indexes() && !lags(logic.as_ref()).is_empty() {
-        return Some(Obstacle::SharedIndexes);
-    }
     let before = ctx.active_logic()?.numbering();
     let first = logic.first_index();
     // An automatic rollback cannot raise `first-index`.
@@ -163,7 +146,7 @@ pub(super) async fn add_readings(bundles: &Bundles, readings: &mut Readings) {
 /// [`obstacle`] reports the refusal from then on.
 pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
     let ctx = &bundles.ctx;
-    let Some(logic) = ctx.versions.get(digest).filter(|_| ctx.rules().sweeps_on_activation()) else { return Ok(()) };
+    let Some(logic) = ctx.versions.get(digest) else { return Ok(()) };
     let (active, mut digests) = ctx.ledger.read(|state| (state.bundle, state.former_bundles.clone()));
     digests.push_back(active);
     for chain in logic.source_chains() {
@@ -238,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_switch_to_contract_numbering_must_exceed_only_the_clusters_certified_indexes() {
-        let mut sim = eigenshift_testing::ledger::Sim::with(|settings| settings.ledger_version = 5);
+        let mut sim = eigenshift_testing::ledger::Sim::with(|_| {});
         sim.log_as(0, &sim.create(7, false));
         assert_eq!(last_cluster_index(sim.state(), None), None);
         sim.log_as(0, &sim.certify(7, "k", &[0, 1, 2], 1));
@@ -247,18 +230,16 @@ mod tests {
     }
 
     #[test]
-    fn source_events_need_ledger_version_4_and_the_lag_of_the_active_bundle() {
+    fn source_events_need_the_lag_of_the_active_bundle() {
         let of =
             |lags: &[(u64, u64)]| -> Lags { lags.iter().map(|&(id, lag)| (id, Duration::from_secs(lag))).collect() };
-        for (new, active, version, expected) in [
-            (of(&[]), of(&[]), 2, None),
-            (of(&[(1, 60)]), of(&[]), 3, Some(Obstacle::OldLedger)),
-            (of(&[(1, 60)]), of(&[]), 4, None),
-            (of(&[]), of(&[(1, 60)]), 4, None),
-            (of(&[(1, 60), (10, 5)]), of(&[(1, 60)]), 4, None),
-            (of(&[(1, 60), (10, 5)]), of(&[(1, 60), (10, 6)]), 4, Some(Obstacle::ChangedLag(10))),
+        for (new, active, expected) in [
+            (of(&[(1, 60)]), of(&[]), None),
+            (of(&[]), of(&[(1, 60)]), None),
+            (of(&[(1, 60), (10, 5)]), of(&[(1, 60)]), None),
+            (of(&[(1, 60), (10, 5)]), of(&[(1, 60), (10, 6)]), Some(Obstacle::ChangedLag(10))),
         ] {
-            assert_eq!(compare(&new, &active, version), expected, "{new:?} after {active:?}");
+            assert_eq!(compare(&new, &active), expected, "{new:?} after {active:?}");
         }
     }
 }

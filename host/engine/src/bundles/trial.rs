@@ -79,8 +79,7 @@ impl History {
 pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Option<B256> {
     let mut runs: BTreeMap<B256, BTreeSet<u64>> = BTreeMap::new();
     // A later attempt may run a bundle that was not active when its question was first attempted.
-    let may_rebind = state.rules().has_durable_questions();
-    for task in state.tasks.values().filter(|task| !may_rebind || task.created_at == task.first_created_at) {
+    for task in state.tasks.values().filter(|task| task.created_at == task.first_created_at) {
         runs.entry(task.spec.bundle_digest).or_default().insert(task.first_created_at);
     }
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
@@ -195,7 +194,6 @@ mod tests {
     #[test]
     fn a_rescued_question_does_not_make_the_previous_version_look_rolled_back() {
         let mut sim = Sim::with(|settings| {
-            settings.ledger_version = 5;
             settings.rotation.mode = Mode::Assignment;
             settings.max_open_tasks = 8;
         });

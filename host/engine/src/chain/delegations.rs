@@ -271,10 +271,10 @@ impl Delegations {
     }
 
     /// Renews the verdicts that are due. It checks an operator's own key only for the node `own`.
-    pub async fn refresh(&self, members: BTreeMap<NodeId, Credential>, own: Option<NodeId>) {
+    pub async fn refresh(&self, members: BTreeMap<NodeId, Credential>, own: NodeId) {
         for (node, credential) in members {
             let lifetime = match credential.signer == credential.operator {
-                true if Some(node) == own => OWN_KEY_INTERVAL,
+                true if node == own => OWN_KEY_INTERVAL,
                 true => continue,
                 false => FAILURE_LIFETIME,
             };

@@ -12,7 +12,7 @@ use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::transport;
 use eigenshift_chain::{Chain, Error, Header, registry};
 use eigenshift_env::Env;
-use eigenshift_ledger::{Rules, Settings};
+use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, B256, CollectTree, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
@@ -65,13 +65,12 @@ pub(crate) struct Scope {
     pub registry: Registry,
     pub curve: Curve,
     pub quorums: Vec<u8>,
-    pub rules: Rules,
 }
 
 impl Scope {
     pub fn of(settings: &Settings) -> Self {
         let Settings { registry, curve, .. } = *settings;
-        Self { registry, curve, quorums: settings.quorums.numbers.clone(), rules: settings.rules() }
+        Self { registry, curve, quorums: settings.quorums.numbers.clone() }
     }
 }
 
@@ -218,10 +217,8 @@ impl OperatorSets {
         let still_holds = |table: &Table, read_at: &Header| {
             head.timestamp.abs_diff(read_at.timestamp) <= TABLE_RECHECK_SECONDS && table.is_accepted(head.timestamp)
         };
-        // Without locks, a question that may have signatures under its own table must stay with it.
-        let is_pinned = |table: &Table| !scope.rules.locks_answers() && table.is_accepted(block.timestamp);
         let own_time = own.as_ref().map(|table| table.time);
-        let mut table = own.filter(|table| still_holds(table, block) || is_pinned(table)).or_else(|| {
+        let mut table = own.filter(|table| still_holds(table, block)).or_else(|| {
             let known = self.choices.get(&own_time?)?;
             still_holds(&known.table, &known.head).then_some(known.table)
         });

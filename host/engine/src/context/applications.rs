@@ -13,9 +13,8 @@ pub(crate) fn key_of(trigger: &TriggerId) -> Option<&str> {
     trigger.application_key()
 }
 
-/// The latest transactions that were sent to create an application's task on chain. Before version 5, the ledger knows
-/// such a task only by its event, so a node that restarts after the plan has closed takes it for any other event's
-/// task. Never read the ledger while holding this lock.
+/// The latest transactions that were sent to create an application's task on chain. The ledger keeps them only once
+/// the plan has closed. Never read the ledger while holding this lock.
 #[derive(Default)]
 pub(crate) struct ApplicationTasks(Cache<B256, String, MAX_REMEMBERED_TRANSACTIONS>);
 

@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn an_outbound_only_or_unhealthy_member_does_not_count_as_able_to_pay() {
-        let mut state = Sim::with(|settings| settings.ledger_version = 4).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         for (node, member) in state.members.iter_mut().skip(1) {
             member.obstacles.insert(*node, HealthIssue::NoFunds);
         }

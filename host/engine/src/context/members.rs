@@ -46,7 +46,6 @@ impl AvsContext {
         let mut changes = self.ledger.changes();
         loop {
             let checked = newest_member();
-            let own = Some(self.identity.node).filter(|_| self.rules().allows_delegated_joins());
             // A failure is reported when the node is asked to sign.
             if let Ok(claims) = self.claims()
                 && self.authority.pin_cluster(&claims, || self.credentials()).await.is_ok()
@@ -55,7 +54,7 @@ impl AvsContext {
                 self.authority.pin_joins(&members).await.ok();
                 self.authority.evict_pins(&claims, &members).await.ok();
             }
-            self.delegations.refresh(self.credentials(), own).await;
+            self.delegations.refresh(self.credentials(), self.identity.node).await;
             let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
             let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;
         }

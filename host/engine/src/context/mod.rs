@@ -7,6 +7,7 @@ mod claims;
 pub(crate) mod fees;
 pub(crate) mod finality;
 pub(crate) mod members;
+mod old_ledger;
 pub(crate) mod slow;
 pub(crate) mod trial;
 
@@ -184,6 +185,8 @@ pub(crate) struct AvsContext {
     pub unrepeated_scans: AtomicU64,
     /// Whether this AVS has told its chain that it is idle.
     pub is_idle: AtomicBool,
+    /// Set once the workers may start.
+    pub runnable: tokio::sync::OnceCell<()>,
     pub stop: CancellationToken,
 }
 
@@ -191,7 +194,7 @@ eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
     long_calls, slow, findings, history, delegations, registry, account, authority, final_answers, unrepeated_scans,
-    is_idle,
+    is_idle, runnable,
 );
 
 impl AvsContext {

@@ -40,7 +40,7 @@ pub(crate) struct Trial {
 /// Whether the trial ran before the newest `later_tasks` tasks were created.
 fn was_running(state: &State, later_tasks: usize) -> bool {
     let length = state.settings.as_ref().map_or(0, |settings| settings.trial.tasks as usize);
-    let has_trial = state.rules().bounds_automatic_rollback() && length > 0 && !state.former_bundles.is_empty();
+    let has_trial = length > 0 && !state.former_bundles.is_empty();
     has_trial && (state.trial.tasks as usize).saturating_sub(later_tasks) <= length
 }
 
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_trial_closes_a_grace_period_after_its_last_task() {
-        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         let trial = Trial::default();
         assert!(!trial.watch(&state, Duration::default, Duration::ZERO), "the first version has no trial");
         state.former_bundles.push_back(B256::ZERO);
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn long_calls_extend_the_grace_period() {
-        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         state.former_bundles.push_back(B256::ZERO);
         let trial = Trial::default();
         assert!(trial.watch(&state, || Duration::from_secs(900), Duration::ZERO));

@@ -27,8 +27,7 @@ const CLOCK_JUMP_MS: u64 = 1_000;
 /// The outcome of a clock comparison. Times are Unix milliseconds minus this node's monotonic time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Verdict {
-    /// There is no other member, or all other members run release 0.1, which does not support the time request. This node uses its own
-    /// clock.
+    /// There is no other member. This node uses its own clock.
     #[default]
     NoPeerClocks,
     /// Either the members' clocks disagree and no new block has arrived to break the tie, or no other member replies. It is unknown whether

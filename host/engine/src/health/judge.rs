@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Signer;
+use eigenshift_ledger::Command;
 use eigenshift_ledger::command::HealthIssue;
-use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::Health;
@@ -177,17 +177,14 @@ async fn report_other_members(health: &Health) {
     }
 }
 
-/// Proposes this node's health report about a member, unless the ledger already has that report. The issue is converted to a variant that
-/// the current ledger version supports.
+/// Proposes this node's health report about a member, unless the ledger already has that report.
 async fn report(ctx: &AvsContext, node: NodeId, issue: Option<HealthIssue>) {
     let own = ctx.identity.node;
-    let version = ctx.ledger.read(State::version);
-    let reported = issue.map(|issue| issue.on_version(version));
     let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
-    if known.is_none_or(|known| known == reported) {
+    if known.is_none_or(|known| known == issue) {
         return;
     }
-    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle: reported }).await;
+    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle: issue }).await;
     trace_report(node, issue, proposed.map(drop));
 }
 

@@ -276,7 +276,6 @@ impl Health {
                 let reply = peers::ask_within::<messages::Applied>(&ctx.group, node, &(), messages::PING_TIMEOUT).await;
                 peers::has_replied(&reply).then(|| ctx.now().saturating_sub(start))
             };
-            // Earlier releases do not support this request.
             let disk =
                 async { peers::ask::<messages::Disk>(&ctx.group, node, &()).await.ok().map(Duration::from_millis) };
             let (round_trip, disk) = futures::join!(round_trip, disk);

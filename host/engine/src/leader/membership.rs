@@ -114,10 +114,9 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// Members that have a newer URL in the ledger than in the Raft membership. Before ledger version 4, the URL in
-/// the ledger may be an old one that the leader has replayed.
+/// Members that have a newer URL in the ledger than in the Raft membership.
 fn members_with_new_urls(state: &State, peers: &PeerBook) -> Vec<Peer> {
-    if !state.rules().membership_follows_urls() || peers.as_of().is_some_and(|index| index > state.applied) {
+    if peers.as_of().is_some_and(|index| index > state.applied) {
         return Vec::new();
     }
     peers.select(|known| {

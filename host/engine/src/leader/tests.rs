@@ -220,7 +220,7 @@ fn tasks_are_reassigned_from_a_missing_or_unhealthy_aggregator_but_not_a_stoppin
 
 #[test]
 fn a_pending_transaction_keeps_its_aggregator_through_a_fee_spike() {
-    let mut leader = Leader::with(|settings| settings.ledger_version = 4);
+    let mut leader = Leader::with(|_| {});
     let (index, aggregator) = leader.create_for_another();
     leader.sim.log_as(aggregator, &leader.sim.certify(index, "k", &[0, 1, 2], 1));
     leader.sim.log_as(aggregator, &leader.sim.intent(index, 3, 1));
@@ -283,7 +283,6 @@ fn a_slow_task_expires_later_by_its_bundles_time() {
     // The chain has a block every second, and its timestamps are of no use.
     for expiry in [Expiry::Ms(60_000), Expiry::Blocks(60)] {
         let mut leader = Leader::with(|settings| {
-            settings.ledger_version = 5;
             settings.expiry = expiry;
         });
         let index = leader.create_slow();
@@ -303,7 +302,6 @@ fn only_a_certified_answer_that_may_join_a_batch_gets_the_batchs_wait_before_it_
         [(16, true, 600, 25), (16, false, 600, 15), (0, true, 600, 15), (16, true, 40, 20)]
     {
         let mut leader = Leader::with(|settings| {
-            settings.ledger_version = 4;
             settings.expiry = Expiry::Ms(lifetime * 1000);
         });
         leader.view.batch_wait = Duration::from_secs(10);
@@ -380,7 +378,7 @@ fn an_aggregator_that_claims_to_stop_keeps_its_task_no_longer_than_an_idle_one()
 
 #[test]
 fn leader_changes_extend_a_task_to_about_twice_its_expiry() {
-    let mut leader = Leader::with(|settings| settings.ledger_version = 4);
+    let mut leader = Leader::with(|_| {});
     leader.create(0);
     leader.view.first_seen.see([leader.sim.state().tasks[&0].id()], leader.view.now);
     let expires_in = |term| {
@@ -396,7 +394,7 @@ fn leader_changes_extend_a_task_to_about_twice_its_expiry() {
 
 #[test]
 fn short_terms_do_not_keep_an_old_task_open() {
-    let mut leader = Leader::with(|settings| settings.ledger_version = 4);
+    let mut leader = Leader::with(|_| {});
     leader.create(0);
     leader.view.first_seen.see([leader.sim.state().tasks[&0].id()], leader.view.now);
     leader.view.now += Duration::from_secs(600);
@@ -438,11 +436,14 @@ fn the_digest_of_each_checkpoint_is_proposed_once() {
 
 #[test]
 fn a_task_expires_after_its_time_or_blocks() {
-    let expired = |at| Command::Close { task: 0, outcome: Outcome::Expired, at };
+    let expired = |leader: &Leader, at| {
+        let state = leader.sim.state();
+        Command::ending(state, state.tasks[&0].id(), Outcome::Expired, at)
+    };
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Ms(5_000));
     leader.create(0);
     assert_eq!((leader.after(0), leader.after(4)), (vec![], vec![]));
-    assert_eq!(leader.after(1), [expired(None)]);
+    assert_eq!(leader.after(1), [expired(&leader, None)]);
     // A new leader does not know since when the task is open.
     assert!(leader.local.lead(2, leader.view.now));
     assert_eq!((leader.after(0), leader.after(4)), (vec![], vec![]));
@@ -452,7 +453,7 @@ fn a_task_expires_after_its_time_or_blocks() {
     leader.view.head = block(14);
     assert_eq!(leader.after(0), []);
     leader.view.head = block(15);
-    assert_eq!(leader.after(0), [expired(Some(block(15)))]);
+    assert_eq!(leader.after(0), [expired(&leader, Some(block(15)))]);
 }
 
 #[test]
@@ -462,7 +463,9 @@ fn a_task_whose_reference_block_is_far_in_the_future_fails() {
     leader.create(100);
     leader.view.head = block(46);
     let is_failed = |commands: Vec<Command>| {
-        commands.iter().any(|command| matches!(command, Command::Close { outcome: Outcome::Failed { .. }, .. }))
+        commands
+            .iter()
+            .any(|command| matches!(command, Command::EndTask(end) if matches!(end.outcome, Outcome::Failed { .. })))
     };
     assert!(!is_failed(leader.after(0)) && !is_failed(leader.after(20)), "an endpoint may be 64 blocks behind");
     leader.view.head = block(45);
@@ -487,7 +490,7 @@ fn task_commands_are_proposed_before_leadership_rotation() {
     assert!(
         matches!(
             &commands[..],
-            [Command::Down { .. }, Command::Assign { .. }, Command::Close { .. }, .., Command::Rotate]
+            [Command::Down { .. }, Command::Assign { .. }, Command::EndTask(_), .., Command::Rotate]
         ),
         "{commands:?}"
     );
@@ -573,7 +576,7 @@ fn members_join_the_raft_group_and_are_promoted_only_to_free_seats() {
 
 #[test]
 fn an_outbound_only_voter_is_permanently_demoted_if_a_majority_remains() {
-    let mut sim = Sim::with(|settings| settings.ledger_version = 4);
+    let mut sim = Sim::with(|_| {});
     let [second, third, fourth] = [1, 2, 3].map(|operator: usize| sim.operators[operator].node);
     let health = PeerHealth { voter: true, silent_for: None };
     let mut group = Group {

@@ -91,7 +91,7 @@ pub trait Callbacks: Send + Sync + 'static {
     fn max_keys(&self) -> usize;
 
     /// How long [`Callbacks::on_task_request`] and [`Observer::observe`] may take: at most 15 minutes, and the same on
-    /// all nodes. Above the default, they are *long calls*, which survive their attempt and need ledger version 5.
+    /// all nodes. Above the default, they are *long calls*, which survive their attempt.
     fn call_time(&self) -> Duration {
         DEFAULT_CALL_TIME
     }

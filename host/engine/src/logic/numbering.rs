@@ -1,7 +1,7 @@
 //! Keeps the task indexes that a plugin returns apart from those that the cluster assigns.
 
+use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
-use eigenshift_ledger::{Rules, TriggerId};
 use eigenshift_types::TaskIndex;
 use eigenshift_types::logic::CallError;
 
@@ -31,37 +31,32 @@ pub(crate) fn check_plugin_index(logic: &dyn Callbacks, index: TaskIndex) -> Res
 }
 
 /// Whether a task may have `index`, if the plugin has returned `planned`.
-pub(crate) fn is_in_range(rules: Rules, logic: &dyn Callbacks, planned: Option<TaskIndex>, index: TaskIndex) -> bool {
+pub(crate) fn is_in_range(logic: &dyn Callbacks, planned: Option<TaskIndex>, index: TaskIndex) -> bool {
     let is_plugins = check_plugin_index(logic, index).is_ok();
     match planned {
         Some(planned) => planned == index && is_plugins,
-        None => !(rules.splits_task_indexes() && logic.numbering() == Some(Numbering::Contract) && is_plugins),
+        None => !(logic.numbering() == Some(Numbering::Contract) && is_plugins),
     }
 }
 
 /// Whether the cluster may assign `index` to a task of `trigger`, because no question of the contract can have it.
 pub(crate) async fn may_assign(
-    rules: Rules,
     logic: &dyn Callbacks,
     trigger: &TriggerId,
     index: TaskIndex,
     has_contract_indexes: bool,
 ) -> Result<bool, CallError> {
     let is_contracts = (logic.first_index()..CLUSTER_INDEX_FLAG).contains(&index);
-    Ok(!is_contracts || cluster_flag(rules, logic, trigger, has_contract_indexes).await? == 0)
+    Ok(!is_contracts || cluster_flag(logic, trigger, has_contract_indexes).await? == 0)
 }
 
 /// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0. `has_contract_indexes` says whether logic without
 /// a `numbering` is known to take indexes from events.
 pub(crate) async fn cluster_flag(
-    rules: Rules,
     logic: &dyn Callbacks,
     trigger: &TriggerId,
     has_contract_indexes: bool,
 ) -> Result<TaskIndex, CallError> {
-    if !rules.splits_task_indexes() {
-        return Ok(0);
-    }
     let is_split = match (logic.numbering(), logic.source()) {
         // The events of the AVS's own chain may bring their indexes, which those of a source chain must not use up.
         (None, Some(source)) if trigger.source_event().is_some() => {
@@ -139,7 +134,7 @@ mod tests {
         for (has_contract_indexes, index, expected) in
             [(true, 7, false), (true, CLUSTER_INDEX_FLAG | 7, true), (false, 7, true)]
         {
-            let allowed = may_assign(Rules::NEWEST, &Follows(1), &request, index, has_contract_indexes).await.unwrap();
+            let allowed = may_assign(&Follows(1), &request, index, has_contract_indexes).await.unwrap();
             assert_eq!(allowed, expected, "{has_contract_indexes} {index}");
         }
     }
@@ -153,7 +148,7 @@ mod tests {
             (1, 0, 7, true),
         ] {
             let event = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index };
-            let allowed = may_assign(Rules::NEWEST, &Follows(contracts), &event, index, false).await.unwrap();
+            let allowed = may_assign(&Follows(contracts), &event, index, false).await.unwrap();
             assert_eq!(allowed, expected, "{contracts} contracts, log {log_index}, index {index}");
         }
     }

@@ -4,12 +4,12 @@
 //! contracts. See `docs/internals/protocol.md`, "Observations".
 //!
 //! Format 1 has a value in each observation. Format 2 has one value for all, and decodes to the same observations with the same signatures.
-//! The format therefore proves nothing, and the ledger version decides only whether every member can read it.
+//! The format therefore proves nothing.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use eigenshift_ledger::{Rules as LedgerRules, TriggerId};
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{Observation, Task};
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet, Quorums,
@@ -128,45 +128,26 @@ pub fn max_value_bytes(capacity: usize, request_bytes: usize, count: usize) -> u
     (left / count.max(1)).saturating_sub(VALUE_OVERHEAD_BYTES)
 }
 
-/// Warns once `operators` exceeds three quarters of the number that can agree on `max_bytes`, while `rules` store a copy for each.
-/// It assumes equal stakes, which need the most observers, and a short request. `threshold` is in percent.
-pub(crate) fn agreement_warning(
-    rules: LedgerRules,
-    capacity: usize,
-    max_bytes: u32,
-    threshold: u8,
-    operators: usize,
-) -> Option<String> {
-    let copies = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES) / (VALUE_OVERHEAD_BYTES + max_bytes as usize);
-    let limit = (copies * 100).checked_div(usize::from(threshold))?;
-    (!rules.stores_agreed_values_once() && operators * 4 > limit * 3).then(|| {
-        format!(
-            "the AVS has {operators} operators, and on its ledger version at most {limit} with equal stakes can agree on a \
-             response of {max_bytes} bytes: run `eigenshift cluster upgrade`"
-        )
-    })
-}
-
 /// The value that a request with these entries stores once, if any.
-fn shared_value(entries: &[Entry], rules: LedgerRules) -> Option<&Bytes> {
+fn shared_value(entries: &[Entry]) -> Option<&Bytes> {
     let value = &entries.first()?.given.value;
-    let may_share = rules.stores_agreed_values_once() && value.len() <= MAX_SHARED_BYTES;
+    let may_share = value.len() <= MAX_SHARED_BYTES;
     (may_share && entries.iter().all(|entry| entry.given.value == *value)).then_some(value)
 }
 
 impl Observed {
-    /// Encodes in the shortest format that `rules` allow. Voters compare an attempt's bytes with their own, so nothing else may influence
+    /// Encodes in the shortest format that fits. Voters compare an attempt's bytes with their own, so nothing else may influence
     /// the choice.
-    pub(crate) fn encode_under(&self, rules: LedgerRules) -> Bytes {
-        let Some(value) = shared_value(&self.entries, rules) else { return self.encode() };
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let Some(value) = shared_value(&self.entries) else { return self.encode_each() };
         let pack = |Entry { node, position, given }: &Entry| (*node, *position, given.at, given.signature);
         let entries: Vec<Attestation> = self.entries.iter().map(pack).collect();
         [SHARED_PREFIX, &frame::canonical(&(&self.request, value, entries))].concat().into()
     }
 
-    /// Encodes in format 1, which every ledger version allows.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
+    /// Encodes in format 1.
+    fn encode_each(&self) -> Bytes {
         let pack = |Entry { node, position, given }: &Entry| {
             (*node, *position, given.at, given.value.clone(), given.signature)
         };
@@ -177,14 +158,8 @@ impl Observed {
     /// Decodes either format.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        Self::decode_under(bytes, LedgerRules::NEWEST)
-    }
-
-    /// Decodes the formats that `rules` allow. Whoever signs or approves uses this: otherwise a malicious leader could lock the newer
-    /// operators of a mixed cluster to an answer that the older ones cannot read.
-    pub(crate) fn decode_under(bytes: &[u8], rules: LedgerRules) -> Option<Self> {
         let (request, entries): (Bytes, Vec<Packed>) = match bytes.strip_prefix(SHARED_PREFIX) {
-            Some(body) if rules.stores_agreed_values_once() => {
+            Some(body) => {
                 let (request, value, entries): (Bytes, Bytes, Vec<Attestation>) = frame::from_canonical(body).ok()?;
                 if value.len() > MAX_SHARED_BYTES {
                     return None;
@@ -193,7 +168,7 @@ impl Observed {
                     |(node, position, at, signature): Attestation| (node, position, at, value.clone(), signature);
                 (request, entries.into_iter().map(fill).collect())
             }
-            _ => frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?,
+            None => frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?,
         };
         let unpack = |(node, position, at, value, signature)| Entry {
             node,
@@ -203,15 +178,8 @@ impl Observed {
         Some(Self { request, entries: entries.into_iter().map(unpack).collect() })
     }
 
-    /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first. Encode the result under the
-    /// same `rules`.
-    pub(crate) fn fitting(
-        request: Bytes,
-        mut entries: Vec<Entry>,
-        set: &OperatorSet,
-        capacity: usize,
-        rules: LedgerRules,
-    ) -> Self {
+    /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first.
+    pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, capacity: usize) -> Self {
         let max_stake_share = |record: &OperatorRecord| {
             let shares = record.stakes.iter().zip(&set.quorums).map(|(stake, quorum)| {
                 stake.get().saturating_mul(U256::from(u32::MAX)).checked_div(quorum.total_stake.get())
@@ -219,7 +187,7 @@ impl Observed {
             shares.max()
         };
         entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(max_stake_share)));
-        let shared_bytes = shared_value(&entries, rules).map_or(0, |value| value.len());
+        let shared_bytes = shared_value(&entries).map_or(0, |value| value.len());
         let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len() + shared_bytes);
         entries.retain(|entry| {
             let own_bytes = entry.given.value.len() - shared_bytes;
@@ -365,8 +333,6 @@ mod tests {
     use eigenshift_testing::ledger::{Sim, block, outcome};
 
     const NOW: u64 = 1_800_000_000_000;
-    const VERSION_6: LedgerRules = LedgerRules::of(6);
-    const VERSION_7: LedgerRules = LedgerRules::of(7);
 
     fn entry(sim: &Sim, position: usize, question: u8, age: u64, bytes: usize) -> Entry {
         let address = sim.set.operators[position].address;
@@ -424,22 +390,15 @@ mod tests {
         let record =
             |stake: u64| OperatorRecord { stakes: vec![Stake::from(U256::from(stake))], ..set.operators[0].clone() };
         set.operators = (1..=200).map(record).collect();
-        for (rules, request_bytes, bytes, count) in [
-            (VERSION_6, 32, 32, 200),
-            (VERSION_6, 32, 256, 188),
-            (VERSION_6, 32, 4096, 15),
-            (VERSION_7, 32, 4096, 200),
-            (VERSION_7, 50 * 1024, 4096, 112),
-            (VERSION_7, 32, 4097, 15),
-        ] {
+        for (request_bytes, bytes, count) in [(32, 4096, 200), (50 * 1024, 4096, 112), (32, 4097, 15)] {
             let given =
                 SignedObservation { at: u64::MAX, value: vec![1; bytes].into(), signature: NodeSignature::default() };
             let entries = (0..200).map(|position| Entry { node: NodeId(u64::MAX), position, given: given.clone() });
-            let observed = Observed::fitting(vec![2; request_bytes].into(), entries.collect(), &set, 64 * 1024, rules);
+            let observed = Observed::fitting(vec![2; request_bytes].into(), entries.collect(), &set, 64 * 1024);
             assert!(observed.entries.iter().map(|entry| entry.position).eq(200 - count..200), "{bytes} bytes");
-            let encoded = observed.encode_under(rules);
+            let encoded = observed.encode();
             assert!(encoded.len() <= 64 * 1024);
-            assert_eq!(Observed::decode_under(&encoded, rules), Some(observed));
+            assert_eq!(Observed::decode(&encoded), Some(observed));
         }
     }
 
@@ -447,7 +406,6 @@ mod tests {
     #[test]
     fn two_hundred_operators_agree_on_4_kib() {
         let mut sim = Sim::with(|settings| {
-            settings.ledger_version = 7;
             settings.rotation.mode = Mode::Leadership;
             settings.max_open_tasks = 1;
         });
@@ -488,37 +446,21 @@ mod tests {
             oldest: MAX_LOGGED_AGE,
         };
         let capacity = sim.state().settings.as_ref().unwrap().max_request_bytes as usize;
-        let fitting =
-            |ledger_rules| Observed::fitting(spec.request.clone(), entries.clone(), &set, capacity, ledger_rules);
-        assert!(rules.missing(&fitting(VERSION_6).entries).is_some());
-
-        let ledger_rules = sim.state().rules();
-        let full = TaskSpec { request: fitting(ledger_rules).encode_under(ledger_rules), ..spec.clone() };
+        let fitting = Observed::fitting(spec.request.clone(), entries.clone(), &set, capacity);
+        let full = TaskSpec { request: fitting.encode(), ..spec.clone() };
         let create = Command::CreateTask(Box::new(CreateTask { trigger, spec: full, submits: false }));
         assert_eq!(outcome(&sim.log_as(0, &create)), "accepted");
 
         let mut logged = sim.state().tasks[&0].spec.request.to_vec();
-        let observed = Observed::decode_under(&logged, ledger_rules).unwrap();
+        let observed = Observed::decode(&logged).unwrap();
         assert_eq!(observed, Observed { request: spec.request.clone(), entries });
         assert_eq!(rules.check(&observed.entries, author), Ok(()));
 
         // Each signature covers the one copy of the value.
         logged[2048] ^= 1;
-        let forged = Observed::decode_under(&logged, ledger_rules).unwrap();
+        let forged = Observed::decode(&logged).unwrap();
         let fault = InvalidObservations::Entry { node: NodeId(0), source: ObservationError::Signature };
         assert_eq!(rules.check(&forged.entries, author), Err(fault));
-    }
-
-    #[test]
-    fn an_older_cluster_is_warned_before_its_operators_outgrow_a_task() {
-        for (threshold, quiet, limit) in [(67, 16, 22), (100, 11, 15)] {
-            let warning = |rules, operators| agreement_warning(rules, 64 * 1024, 4096, threshold, operators);
-            assert_eq!(warning(VERSION_6, quiet), None);
-            for operators in [quiet + 1, 200] {
-                assert!(warning(VERSION_6, operators).unwrap().contains(&format!("at most {limit} ")));
-                assert_eq!(warning(VERSION_7, operators), None);
-            }
-        }
     }
 
     fn with_values(values: &[&[u8]]) -> Observed {
@@ -530,14 +472,13 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_shared_only_if_it_is_everybodys_and_every_member_can_read_that() {
+    fn a_value_is_shared_only_if_it_is_everybodys() {
         let equal = with_values(&[b"a", b"a"]);
-        assert_eq!(equal.encode_under(VERSION_6), equal.encode());
-        assert_eq!(Observed::decode_under(&equal.encode_under(VERSION_7), VERSION_6), None);
+        assert!(equal.encode().starts_with(SHARED_PREFIX));
         // A task may be older than the upgrade.
-        assert_eq!(Observed::decode_under(&equal.encode(), VERSION_7), Some(equal));
+        assert_eq!(Observed::decode(&equal.encode_each()), Some(equal));
         let differing = with_values(&[b"a", b"b"]);
-        assert_eq!(differing.encode_under(VERSION_7), differing.encode());
+        assert_eq!(differing.encode(), differing.encode_each());
     }
 
     #[test]
@@ -553,9 +494,9 @@ mod tests {
         let observed = with_values(&[b"\x04"]);
         let expected =
             [&b"eigenshift observed v1\x92\xc4\x01\x09\x91\x95\x01\x02\x03\xc4\x01\x04\xc4\x40"[..], &[0; 64]].concat();
-        assert_eq!(observed.encode().to_vec(), expected);
+        assert_eq!(observed.encode_each().to_vec(), expected);
         let expected =
             [&b"eigenshift observed v2\x93\xc4\x01\x09\xc4\x01\x04\x91\x94\x01\x02\x03\xc4\x40"[..], &[0; 64]].concat();
-        assert_eq!(observed.encode_under(VERSION_7).to_vec(), expected);
+        assert_eq!(observed.encode().to_vec(), expected);
     }
 }

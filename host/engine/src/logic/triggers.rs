@@ -2,30 +2,29 @@
 
 use std::sync::Arc;
 
-use eigenshift_ledger::{Rules, TriggerId};
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 
 use super::{Callbacks, Schedule, TaskSource, catch_panic};
 use crate::chain::feed::{Event, Feed};
 
-/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
-/// a wrong clock.
+/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. The leader's clock may be
+/// ahead of this node's.
 pub(crate) const MAX_EARLY_MS: u64 = 60_000;
 /// Every endpoint has the state of this many recent blocks. The task of a block slot may read a later block only from this distance on.
 pub(crate) const MIN_SUBSTITUTE_DISTANCE: u64 = 100;
 
 /// A feed for the AVS's own chain, and one for each source chain. Feeds may be empty.
-pub(crate) async fn feeds(rules: Rules, logic: &dyn Callbacks) -> Result<Vec<Feed>, CallError> {
+pub(crate) async fn feeds(logic: &dyn Callbacks) -> Result<Vec<Feed>, CallError> {
     let Some(source) = logic.source() else { return Ok(vec![Feed::default()]) };
     let filters = catch_panic(source.event_filters()).await?;
     let own = Feed { source: None, filters, subscriptions: source.subscriptions() };
-    Ok(std::iter::once(own).chain(source_feeds(rules, logic)).collect())
+    Ok(std::iter::once(own).chain(source_feeds(logic)).collect())
 }
 
-pub(crate) fn source_feeds(rules: Rules, logic: &dyn Callbacks) -> Vec<Feed> {
-    // Earlier ledger versions have no cursor, so they could lose these events.
-    let Some(source) = logic.source().filter(|_| rules.allows_source_chains()) else {
+pub(crate) fn source_feeds(logic: &dyn Callbacks) -> Vec<Feed> {
+    let Some(source) = logic.source() else {
         return Vec::new();
     };
     let chains = logic.source_chains().iter();

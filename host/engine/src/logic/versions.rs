@@ -27,8 +27,6 @@ pub(crate) struct LoadedVersions {
     /// The event filters that the public listener shows.
     pub filters: Cache<B256, ShownFilters, 16>,
     loaded: RwLock<BTreeMap<B256, Arc<dyn Callbacks>>>,
-    /// When a failure of the active version was last compared with the previous version (monotonic).
-    last_compared_at: Mutex<Option<Duration>>,
     /// Previously active versions that the cluster has rolled back.
     pub rolled_back: Mutex<BTreeSet<B256>>,
     /// For a new version and the active one: a source chain whose events the new one would read again with another lag.
@@ -39,24 +37,11 @@ pub(crate) struct LoadedVersions {
     types: Cache<B256, Arc<PayloadTypes>, 64>,
 }
 
-/// Minimum time between two comparisons.
-const MIN_COMPARE_INTERVAL: Duration = Duration::from_secs(30);
-
 impl LoadedVersions {
     pub fn new(first: Arc<dyn Callbacks>) -> Self {
         let versions = Self::default();
         versions.insert(first);
         versions
-    }
-
-    /// Whether a failure may be compared with the previous version now. If so, starts a new rate-limit interval.
-    pub fn may_compare(&self, now: Duration) -> bool {
-        let mut last = self.last_compared_at.lock();
-        let is_due = last.is_none_or(|last| now.saturating_sub(last) >= MIN_COMPARE_INTERVAL);
-        if is_due {
-            *last = Some(now);
-        }
-        is_due
     }
 
     pub fn get(&self, digest: B256) -> Option<Arc<dyn Callbacks>> {
@@ -82,10 +67,7 @@ impl LoadedVersions {
     /// Whether a later version has `rollback = false`, and so bars operators from signing anything new under `bundle`.
     pub fn is_barred(&self, state: &State, bundle: B256) -> bool {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
-        state.rules().has_durable_questions()
-            && newest_first
-                .take_while(|later| **later != bundle)
-                .any(|later| self.allows_rollback.get(later) == Some(false))
+        newest_first.take_while(|later| **later != bundle).any(|later| self.allows_rollback.get(later) == Some(false))
     }
 
     /// Unloads a version. Calls in progress still finish.
@@ -302,12 +284,10 @@ mod tests {
         let [faulty, fix, next] = [1, 2, 3].map(B256::repeat_byte);
         let versions = LoadedVersions::default();
         versions.allows_rollback.put(fix, false);
-        for (ledger_version, former, active, expected) in [
-            (5, [faulty, fix], next, [true, false, false]),
-            (5, [fix, next], faulty, [false; 3]),
-            (4, [faulty, fix], next, [false; 3]),
-        ] {
-            let mut state = Sim::with(|settings| settings.ledger_version = ledger_version).state().clone();
+        for (former, active, expected) in
+            [([faulty, fix], next, [true, false, false]), ([fix, next], faulty, [false; 3])]
+        {
+            let mut state = Sim::with(|_| {}).state().clone();
             state.former_bundles = former.into();
             state.bundle = active;
             assert_eq!([faulty, fix, next].map(|bundle| versions.is_barred(&state, bundle)), expected);

@@ -37,9 +37,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, reorgs: watch::Sender<()>) {
     let mut last = Checked { block: heads.borrow_and_update().block, at: ctx.now() };
     while heads.changed().await.is_ok() {
         let head = *heads.borrow_and_update();
-        // Without a queue, the rescan is too short on a fast chain.
-        let is_resting = ctx.chain.is_resting() && ctx.rules().has_question_queue();
-        if last.may_wait(&head, is_resting, ctx.now()) {
+        if last.may_wait(&head, ctx.chain.is_resting(), ctx.now()) {
             continue;
         }
         // A different parent means a missed head or a reorg.

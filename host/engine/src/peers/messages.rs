@@ -1,4 +1,4 @@
-//! Every request between members. Names and encodings are frozen: older releases send and expect them.
+//! Every request between members. Names and encodings are frozen: the previous release sends and expects them.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ macro_rules! requests {
 requests! {
     /// Asks the leader to create a task.
     CreateTask = "trigger": Json(TaskRequest) -> Json(Triggered), from Member, costs TASKS, timeout LEADER_TIMEOUT;
-    /// Asks the leader to create a task for an application. Not supported before release 0.3.
+    /// Asks the leader to create a task for an application.
     ApplicationTask = "application-task": Json(TaskRequest) -> Json(Admission),
         from Member, costs TASKS, timeout LEADER_TIMEOUT;
     /// Asks the leader to rotate to the next leader or aggregator.
@@ -110,7 +110,7 @@ requests! {
     Retry = "retry": Json(Option<QuestionId>) -> Json(usize), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Asks the leader to add an operator to the cluster.
     Join = "join": Json(SignedJoin) -> Json(Joined), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
-    /// Like `Join`, for a join authorization with its proof. Not supported by release 0.1.
+    /// Like `Join`, for a join authorization with its proof.
     JoinStatement = "join-statement": Json(ProvenJoin) -> Json(Joined),
         from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Asks the leader to remove a member.
@@ -119,7 +119,7 @@ requests! {
     /// Asks a voter to approve a new member.
     ApproveJoin = "approve-join": Json(SignedJoin) -> Json(NodeSignature),
         from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
-    /// Like `ApproveJoin`, for a join authorization with its proof. Not supported by release 0.1.
+    /// Like `ApproveJoin`, for a join authorization with its proof.
     ApproveStatement = "approve-statement": Json(ProvenJoin) -> Json(NodeSignature),
         from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve a member's removal.
@@ -131,60 +131,58 @@ requests! {
     /// Asks a voter to confirm that a task creation transaction is mined.
     ApproveMined = "approve-mined": Json(TriggerId) -> Json(NodeSignature),
         from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
-    /// Asks a voter to approve that a task ends without a result. Requires ledger version 4.
+    /// Asks a voter to approve that a task ends without a result.
     ApproveEnd = "approve-end": Json(TaskId) -> Json(NodeSignature),
         from Member, costs ENDINGS, timeout APPROVAL_TIMEOUT;
-    /// Asks a voter to confirm that the contract has a task's answer. Requires ledger version 4.
+    /// Asks a voter to confirm that the contract has a task's answer.
     ApproveAnswered = "approve-answered": Json(TaskId) -> Json(NodeSignature),
         from Member, costs ENDINGS, timeout APPROVAL_TIMEOUT;
-    /// Asks a voter to approve that another task takes a task's index. Requires ledger version 4.
+    /// Asks a voter to approve that another task takes a task's index.
     ApproveReplacement = "approve-replacement": Json(TaskId) -> Json(NodeSignature),
         from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
-    /// Asks a voter to approve a question's next attempt. Requires ledger version 5.
+    /// Asks a voter to approve a question's next attempt.
     ApproveAttempt = "approve-attempt": Json(Attempt) -> Json(NodeSignature),
         from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
-    /// Asks a voter to approve changes to the question queue. This request, `Rejects` and `Retry` require ledger
-    /// version 4.
+    /// Asks a voter to approve changes to the question queue.
     ApproveQueue = "approve-queue": Json(QueueUpdate) -> Json(NodeSignature),
         from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
 
-    /// Asks for a member's observation. Not supported by release 0.1.
+    /// Asks for a member's observation.
     Observe = "observe": Canonical(ObservationRequest) -> Canonical(SignedObservation), from Leader, costs ATTEMPTS;
-    /// Starts a member's observation under a slow bundle, or asks for its value. Requires ledger version 5.
+    /// Starts a member's observation under a slow bundle, or asks for its value.
     PollObservation = "poll-observation": Canonical(ObservationRequest) -> Canonical(ObservationProgress),
         from Leader, costs ATTEMPTS;
-    /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
+    /// Asks a leader for the timer slot or payload from which it created a task.
     Cause = "cause": Json(TriggerId) -> Json(Option<Trigger>), from Member, costs LOOKUPS;
     /// Asks whether a member's plugin rejects a trigger as invalid.
     Rejects = "rejects": Json(TriggerId) -> Json(bool), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
-    /// Asks what a member's operator can still sign for a task. Requires ledger version 5.
+    /// Asks what a member's operator can still sign for a task.
     TaskStanding = "task-standing": Json(TaskId) -> Json(Standing), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
-    /// Asks for the observations to which a member's operator has signed an answer. Not supported up to release 0.5.
+    /// Asks for the observations to which a member's operator has signed an answer.
     LockedRequest = "locked-request": Json(QuestionId) -> Json(LockState),
         from Leader, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Delivers a response to the task's aggregator.
     Response = "response": Canonical(ResponseEnvelope) -> Json(Ack),
         from Member, costs RESPONSES, timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
-    /// Delivers several responses, each of which is counted or rejected on its own. Requires ledger version 5.
+    /// Delivers several responses, each of which is counted or rejected on its own.
     Responses = "responses": Canonical(Vec<ResponseEnvelope>) -> Canonical(Vec<Result<Ack, Refusal>>),
         from Member, costs RESPONSES, timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks whether and how a member's operator responded to a task.
     ResponseRecord = "answer": Json(TaskIndex) -> Json(Answer), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
-    /// Asks what holds a member up on some questions, each with the number of its event's block. Not supported up to
-    /// release 0.3.
+    /// Asks what holds a member up on some questions, each with the number of its event's block.
     Findings = "findings": Json(Vec<(TriggerId, u64)>) -> Json(Reports),
         from Member, costs STATUS, timeout PING_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
-    /// Asks a member to sign a batch of responses that its operator has already signed. Requires ledger version 4.
+    /// Asks a member to sign a batch of responses that its operator has already signed.
     SignBatch = "sign-batch": Json(Vec<BatchEntry>) -> Json(BatchReply),
         from Member, costs LOOKUPS, max_bytes MAX_RESPONSE_BYTES;
-    /// Like `SignBatch`, from a learner through a voter to an outbound-only member. Not supported up to release 0.3.
+    /// Like `SignBatch`, from a learner through a voter to an outbound-only member.
     RelayBatch = "relay-batch": Json(RelayedBatch) -> Json(BatchReply),
         from Member, costs LOOKUPS, max_bytes MAX_RESPONSE_BYTES;
     /// Asks for a part of a bundle.
     BundlePart = "bundle": Json(PartRequest) -> Prefixed(Part), from Member, costs DOWNLOADS;
-    /// Asks for a part of the shared map with this root. Not supported up to release 0.4.
+    /// Asks for a part of the shared map with this root.
     StatePart = "state-part": Json(PartRequest) -> Prefixed(Part), from Member, costs MAP_PARTS;
-    /// Exchanges the release version and the approved settings proposal with a member. Not supported by release 0.1.
+    /// Exchanges the release version and the approved settings proposal with a member.
     Stance = "stance": Lenient(Option<SettingsApproval>) -> Lenient(Option<SettingsApproval>),
         from Member, costs STATUS;
 
@@ -194,14 +192,13 @@ requests! {
     Disk = "disk": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
     /// Asks for the number of the newest block that a member knows.
     Head = "head": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
-    /// Asks for a member's Unix time in milliseconds. Not supported by release 0.1.
+    /// Asks for a member's Unix time in milliseconds.
     Time = "time": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
-    /// Asks whether a member can read a source chain, given its id and a timestamp of the AVS's chain. Not supported
-    /// before release 0.3.
+    /// Asks whether a member can read a source chain, given its id and a timestamp of the AVS's chain.
     ReadsSource = "reads-source": Json((u64, u64)) -> Json(bool), from Member, costs STATUS, timeout PING_TIMEOUT;
-    /// Asks whether a member can reach the node given in the request. Not supported by release 0.1.
+    /// Asks whether a member can reach the node given in the request.
     Reaches = "reaches": Json(NodeId) -> Json(bool), from Member, costs PROBES;
-    /// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
+    /// Asks a voter whether it is ready to abandon the leader given in the request.
     Opposes = "opposes": Json(NodeId) -> Json(bool), from Voter, costs STATUS, timeout PING_TIMEOUT;
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use alloy_primitives::hex;
 use bytes::Bytes;
 use eigenshift_consensus::Refusal;
-use eigenshift_testing::releases::{Release, V0_1, V0_2};
+use eigenshift_testing::releases::{PREVIOUS, Release};
 use eigenshift_types::frame;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -87,7 +87,9 @@ fn check_bodies(release: Release, expected: &[&str]) {
     let unpacked = Command::new("gzip").arg("-dc").arg(release.frozen().join("messages.gz")).output().unwrap();
     let text = String::from_utf8(unpacked.stdout).unwrap();
     let mut kinds_with_reply = BTreeSet::new();
-    for line in text.lines().filter(|line| line.starts_with("Ask-")) {
+    // The consensus crate has its own test of these.
+    let is_of_consensus = |line: &str| ["watermark ", "has-snapshot "].iter().any(|kind| line.contains(kind));
+    for line in text.lines().filter(|line| line.starts_with("Ask-") && !is_of_consensus(line)) {
         let words: Vec<&str> = line.split(' ').collect();
         let Call::Ask { kind, body } = decode::<Message>(words[1]).call;
         println!("checking {kind}");
@@ -102,13 +104,21 @@ fn check_bodies(release: Release, expected: &[&str]) {
 }
 
 #[test]
-fn request_bodies_of_release_0_1_are_read_and_written_unchanged() {
-    check_bodies(V0_1, &["join", "approve-join", "trigger", "response"]);
-}
-
-#[test]
-fn request_bodies_of_release_0_2_are_read_and_written_unchanged() {
-    check_bodies(V0_2, &["join-statement", "approve-statement", "observe", "stance", "time", "answer"]);
+fn request_bodies_of_the_previous_release_are_read_and_written_unchanged() {
+    check_bodies(
+        PREVIOUS,
+        &[
+            "join",
+            "approve-join",
+            "trigger",
+            "join-statement",
+            "approve-statement",
+            "observe",
+            "stance",
+            "time",
+            "answer",
+        ],
+    );
 }
 
 #[test]

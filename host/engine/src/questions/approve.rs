@@ -43,11 +43,11 @@ impl Queue {
             QueueChange::Floor(to) => sweep::confirms_floor(self, *to).await,
             QueueChange::Reopen { task } => Box::pin(checks::needs_reopening(self, *task)).await,
             QueueChange::CloseRetry { task, why } => Ok(checks::trigger_reason(self, *task, true).await? == Some(*why)),
-            QueueChange::Decline { activations, id, why, time, .. } => Ok(checks::is_verdict(ctx.rules(), *why)
+            QueueChange::Decline { activations, id, why, time, .. } => Ok(checks::is_verdict(*why)
                 && ctx.ledger.read(|state| state.activations) == *activations
                 && block_time(ctx, id.block()).await? == *time
                 && checks::holds(ctx, id, *why).await?),
-            QueueChange::Close { why, .. } if checks::is_verdict(ctx.rules(), *why) => Ok(false),
+            QueueChange::Close { why, .. } if checks::is_verdict(*why) => Ok(false),
             QueueChange::Close { id, why } => checks::holds(ctx, id, *why).await,
             // The leader may be censoring this node's complaint about a task.
             QueueChange::Advance(_) if self.health.accuses(leader) => Ok(false),

@@ -11,7 +11,7 @@ use eigenshift_types::BlockRef;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::chain::event_log::{OVERLAP, Page, Pager};
+use crate::chain::event_log::{Page, Pager};
 use crate::chain::feed::{Event, Feed};
 use crate::chain::operator_sets::Scope;
 use crate::chain::pruned::Gap;
@@ -21,7 +21,7 @@ use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
 use crate::health::deadline::{Deadline, Excuse};
 use crate::health::rules::{Evidence, Verdict, Work};
 use crate::questions::cursor::first_open;
-use crate::questions::legacy::window_floor;
+use crate::questions::window::window_floor;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
@@ -58,7 +58,6 @@ struct Questions {
 #[derive(Default)]
 struct Review {
     floor: Position,
-    has_queue: bool,
     is_paused: bool,
     /// A long waiting list takes time to drain. The driver notices if the leader neglects it.
     is_draining: bool,
@@ -71,15 +70,8 @@ struct Review {
 
 impl Review {
     fn of(state: &State, floor: Position) -> Self {
-        let rules = state.rules();
-        let is_draining = rules.has_durable_questions() && state.queue.waiting.len() > MAX_WATCHED;
-        Self {
-            floor,
-            has_queue: rules.has_question_queue(),
-            is_paused: state.is_intake_paused(),
-            is_draining,
-            ..Self::default()
-        }
+        let is_draining = state.queue.waiting.len() > MAX_WATCHED;
+        Self { floor, is_paused: state.is_intake_paused(), is_draining, ..Self::default() }
     }
 
     /// When the leader must have created the question's task. None if it need not.
@@ -91,7 +83,7 @@ impl Review {
         deadline: Deadline,
         now: Duration,
     ) -> Option<Deadline> {
-        let has_max_accusations = deadline.rounds >= MAX_ROUNDS && (!self.has_queue || intake == Intake::Deferred);
+        let has_max_accusations = deadline.rounds >= MAX_ROUNDS && intake == Intake::Deferred;
         let is_handled = intake == Intake::Taken || (intake == Intake::Deferred && self.is_draining);
         self.has_advanced |= is_handled;
         self.is_behind |= is_asked && deadline.rounds == 0;
@@ -260,8 +252,8 @@ impl ChainBacklog {
 
     /// After an activation, forgets the former bundle's verdicts, and scans again from the ledger's cursor.
     fn follow_activation(&self, scan_state: &mut ScanState) {
-        let (activations, rules) = self.audit.ctx.ledger.read(|state| (state.activations, state.rules()));
-        if scan_state.activations != activations && rules.has_question_queue() {
+        let activations = self.audit.ctx.ledger.read(|state| state.activations);
+        if scan_state.activations != activations {
             *scan_state = ScanState { activations, anchor: scan_state.anchor, ..ScanState::default() };
             *self.known.lock() = Questions::default();
         }
@@ -364,18 +356,16 @@ impl ChainBacklog {
     async fn scan(&self, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
-        let Some(feed) = feed_of(ctx, logic.as_ref(), self.chain_id).await? else {
+        let Some(feed) = feed_of(logic.as_ref(), self.chain_id).await? else {
             *self.known.lock() = Questions::default();
             return Ok(false);
         };
         let Some(newest) = polled_confirmed_number(ctx).await? else { return Ok(false) };
         let Some(to) = feed.readable(&*ctx.chain, newest).await? else { return Ok(false) };
-        let (rules, cursor) = ctx.ledger.read(|state| (state.rules(), state.queue.cursor));
+        let cursor = ctx.ledger.read(|state| state.queue.cursor);
         let from = match scan_state.position {
             Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
-            None if rules.has_question_queue() => first_open(ctx).await?,
-            // Before version 4, the ledger does not record which events a leader has dropped, so scan only recent blocks.
-            None => first_open(ctx).await?.max(Position::start_of(to.saturating_sub(OVERLAP))),
+            None => first_open(ctx).await?,
         };
         scan_state.position = Some(from);
         for _ in 0..MAX_PAGES {
@@ -473,13 +463,12 @@ mod tests {
     fn a_leader_is_accused_only_of_an_event_that_nothing_holds_up() {
         let id = QuestionId { position: Position::start_of(5), block_hash: B256::ZERO, tx: B256::ZERO };
         let now = Duration::from_secs(100);
-        let usual = || Review { has_queue: true, ..Review::default() };
+        let usual = Review::default;
         for (mut review, intake, rounds, is_accused) in [
             (usual(), Intake::New, MAX_ROUNDS, Some(true)),
             (usual(), Intake::Deferred, 0, Some(true)),
             (usual(), Intake::Deferred, MAX_ROUNDS, None),
             (usual(), Intake::Taken, 0, None),
-            (Review::default(), Intake::New, MAX_ROUNDS, None),
             (Review { is_draining: true, ..usual() }, Intake::Deferred, 0, None),
             (Review { floor: Position::start_of(6), ..usual() }, Intake::New, 0, None),
             (Review { is_paused: true, ..usual() }, Intake::New, 0, Some(false)),

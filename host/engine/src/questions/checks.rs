@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_ledger::queue::{Closing, Intake, QuestionId, QueueChange, short_reason};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Rules, State, Task, TriggerId};
+use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{Blame, SubmissionDecision};
 use eigenshift_types::{BlockRef, NodeId};
 use tokio::sync::OnceCell;
@@ -34,7 +34,7 @@ use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::check::{check_index, dry_answer, task_of_event};
 
 /// If no deadline is configured, an event waits at least this long for its task to be created.
-pub(super) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
+const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The leader waits for a voter during its dry run.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -214,12 +214,12 @@ async fn may_forget(
 
 /// Whether the verdicts of a task's bundle no longer count.
 fn has_former_bundle(ctx: &AvsContext, task: &Task) -> bool {
-    ctx.ledger.read(|state| state.rules().has_durable_questions() && task.spec.bundle_digest != state.bundle)
+    ctx.ledger.read(|state| task.spec.bundle_digest != state.bundle)
 }
 
 /// Whether a reason is a bundle's verdict, which the next bundle may contradict.
-pub(super) const fn is_verdict(rules: Rules, why: Closing) -> bool {
-    matches!(why, Closing::Rejected | Closing::Answered) && rules.has_durable_questions()
+pub(super) const fn is_verdict(why: Closing) -> bool {
+    matches!(why, Closing::Rejected | Closing::Answered)
 }
 
 /// What the ledger must record about a checked question. `time` is that of its block, and `closing` comes with the count of
@@ -237,7 +237,7 @@ pub(super) fn change_for(
     if !why.leaves_unanswered() && state.intake(&id) == Intake::New {
         return None;
     }
-    if !is_verdict(state.rules(), why) {
+    if !is_verdict(why) {
         return Some(QueueChange::Close { id, why });
     }
     let reason =

@@ -17,7 +17,7 @@ use eigenshift_types::logic::Blame;
 use futures::future::join_all;
 
 use super::state::Report;
-use super::{MAX_CONCURRENT_CHECKS, Queue, legacy, tally};
+use super::{MAX_CONCURRENT_CHECKS, Queue, tally, window};
 use crate::chain::confirmed::final_number;
 use crate::chain::event_log::{MergedPager, OVERLAP, Page};
 use crate::chain::feed::Event;
@@ -174,7 +174,7 @@ async fn check_event(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> O
 async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<Finding> {
     let id = event.id;
     let head = *ctx.chain.heads().borrow();
-    let lists_refusals = ctx.leads() && ctx.rules().has_durable_questions();
+    let lists_refusals = ctx.leads();
     let why = match assess_or_refuse(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
         Err(error) if error.blame() == Blame::Input && !lists_refusals => return None,
@@ -220,7 +220,7 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
 pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
     let from = match ctx.ledger.read(|state| state.queue.cursor) {
         Some(cursor) => cursor,
-        None => legacy::first_open(ctx).await?,
+        None => window::first_open(ctx).await?,
     };
     Ok(from.max(Position::start_of(ctx.ledger.read(State::start_block))))
 }
@@ -242,7 +242,7 @@ pub(crate) async fn skip_overdue(ctx: &AvsContext, from: Position, margin_second
 /// blocks before it.
 pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
     let ctx = &queue.ctx;
-    if ctx.ledger.read(|state| state.rules().has_question_queue() && state.queue.cursor.is_none()) {
+    if ctx.ledger.read(|state| state.queue.cursor.is_none()) {
         let releases = ctx.ledger.read(|state| state.queue.releases);
         let first = first_open(ctx).await?;
         queue.propose_changes(releases, vec![QueueChange::Advance(first)]).await?;
@@ -290,9 +290,6 @@ impl Advancer {
 /// Advances the cursor by at most one page. Returns whether it can advance further.
 async fn advance(queue: &Queue) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
-    if !ctx.rules().has_question_queue() {
-        return Ok(false);
-    }
     let mut feeds = feeds(ctx).await?;
     feeds.retain(|feed| !feed.is_empty());
     // Without events the cursor moves too, or the first event trigger would replay the cluster's history.
@@ -310,13 +307,6 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
         target.block = feed.readable(&*ctx.chain, target.block).await?.unwrap_or_default();
     }
     let from = first_open(ctx).await?;
-    // This version may have lost its filters by mistake. Without a sweep, a fix sees only what follows the cursor.
-    let may_need_fix = |state: &State| {
-        !state.rules().sweeps_on_activation() && state.deadline_ms().is_some() && !state.former_bundles.is_empty()
-    };
-    if feeds.is_empty() && ctx.ledger.read(may_need_fix) {
-        target = target.min(skip_overdue(ctx, from, 0).await?);
-    }
     let is_worth_advancing = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));

@@ -113,7 +113,7 @@ impl Unconfirmed {
     pub fn see(&mut self, state: &State, view: &View<'_>) -> Vec<Action> {
         let queue = &state.queue;
         let seen = self.seen.take();
-        if view.is_voter && state.rules().has_question_queue() {
+        if view.is_voter {
             self.seen = Some((state.ends, queue.closings));
             let (ends, closings) = seen.unwrap_or((view.reported_ends, queue.closings));
             let own = state.ended_since(ends).filter(|task| seen.is_some() || !is_overdue(state, task, view.head_time));

@@ -187,17 +187,13 @@ impl Jobs {
     async fn restart(&self, task: &Task, may_keep_terms: bool) -> Result<Start, TriggerError> {
         let ctx = &self.queue.ctx;
         let bundle = task.spec.bundle_digest;
-        if ctx.rules().has_durable_questions() {
-            let started = self.creator.next_attempt(&task.trigger, task.spec.reference_block).await;
-            TriggerError::record(started.as_ref().err(), &ctx.findings, &task.trigger, bundle);
-            let Err(error) = started else { return Ok(Start::Started) };
-            let is_barred =
-                task.certificates.is_empty() && ctx.ledger.read(|state| ctx.versions.is_barred(state, bundle));
-            let is_waiting =
-                matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing);
-            if is_waiting || is_barred || !may_keep_terms {
-                return Err(error);
-            }
+        let started = self.creator.next_attempt(&task.trigger, task.spec.reference_block).await;
+        TriggerError::record(started.as_ref().err(), &ctx.findings, &task.trigger, bundle);
+        let Err(error) = started else { return Ok(Start::Started) };
+        let is_barred = task.certificates.is_empty() && ctx.ledger.read(|state| ctx.versions.is_barred(state, bundle));
+        let is_waiting = matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing);
+        if is_waiting || is_barred || !may_keep_terms {
+            return Err(error);
         }
         self.creator.repeat(task.id()).await.map(|()| Start::NoTerms)
     }

@@ -7,9 +7,10 @@
 //! # Layout
 //! - `state`: what the driver remembers, and how reports change it. `schedule`: when each retry is due.
 //! - `next`: the rules for retrying, closing and accusing. `driver`: the loop. `jobs`: the I/O of its actions.
-//! - [`intake`] (leader): scans each chain and the timers for new work. `legacy`: how ledger versions 2 and 3 differ.
+//! - [`intake`] (leader): scans each chain and the timers for new work.
 //! - [`backlog`] (every member): scans each chain for questions that the leader withholds.
 //! - [`cursor`]: the position up to which all questions are handled. `sweep`: shows a new bundle the events behind it.
+//! - `window`: where scans start before the first cursor.
 //! - `checks`: why a question may be closed. `approve`: a voter repeats these checks before it signs a change.
 //! - `finality`: whether the finalized chain has the answers that the ledger records.
 //! - [`tally`] (every member): compares an `AvsBase` contract's own count of its questions with the ledger.
@@ -22,12 +23,12 @@ pub(crate) mod driver;
 mod finality;
 pub(crate) mod intake;
 mod jobs;
-mod legacy;
 mod next;
 mod schedule;
 mod state;
 mod sweep;
 pub(crate) mod tally;
+mod window;
 
 use std::sync::Arc;
 

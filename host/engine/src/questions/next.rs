@@ -240,7 +240,7 @@ impl Pass<'_> {
     /// Lists the questions that have run out of time, and the idle slots and requests, whose end only the plugin knows.
     fn find_overdue(&mut self) {
         let Self { state, view, local, .. } = self;
-        if view.now < local.next_overdue_scan || !local.overdue.is_empty() || !state.rules().has_question_queue() {
+        if view.now < local.next_overdue_scan || !local.overdue.is_empty() {
             return;
         }
         local.next_overdue_scan = view.now + scan_interval(state.queue.waiting.len());
@@ -264,7 +264,7 @@ impl Pass<'_> {
         // The aggregator of a task with a transaction asks the contract itself.
         let hints = std::mem::take(&mut local.closing_hints).into_iter().filter(|id| {
             let is_unsent = |task: &Task| task.phase == Phase::Open && task.intents.is_empty();
-            state.rules().has_question_queue() && state.task_of(id).is_some_and(is_unsent)
+            state.task_of(id).is_some_and(is_unsent)
         });
         local.overdue.extend(hints.map(Subject::Event));
         while local.checking.len() < MAX_CONCURRENT_CHECKS && local.accepts_changes() {
@@ -328,9 +328,8 @@ impl Pass<'_> {
     fn follow(&mut self) {
         let load = Load { is_contested: true, ..self.load() };
         let Self { state, view, local, plan } = self;
-        let is_durable = state.rules().has_durable_questions();
         // Otherwise the events of a backlog would take the free capacity before a new leader's first pass.
-        plan.reserves_capacity = is_durable && local.schedule.pick(load, view.now).is_some();
+        plan.reserves_capacity = local.schedule.pick(load, view.now).is_some();
         // This node's checks will be stale when it leads again.
         local.changes.retain(|_, known| known.is_proposed);
         local.closing_hints.clear();
@@ -344,9 +343,7 @@ impl Pass<'_> {
             plan.actions.push(Action::Accuse(Evidence::OutdatedTerms(*id)));
             local.outdated_repeats.clear();
         }
-        if let Some(id) =
-            local.schedule.repeated.take().filter(|id| is_durable && view.is_voter && state.task_of(id).is_some())
-        {
+        if let Some(id) = local.schedule.repeated.take().filter(|id| view.is_voter && state.task_of(id).is_some()) {
             self.run(Routine::TermsCheck, Action::CheckTerms(id));
         }
     }

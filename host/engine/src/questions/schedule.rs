@@ -152,11 +152,10 @@ impl Entry {
     /// Plans the attempt after a failure that this node sees now.
     fn plan(&mut self, subject: Subject, waiting: &Waiting, state: &State, view: &View<'_>) {
         let now = view.now;
-        let is_durable = state.rules().has_durable_questions();
         let (lane, earliest) = match (subject, subject.event().and_then(view.refusal)) {
             (Subject::Slot(_), _) => (Lane::Slot, now),
             (Subject::Request(_), _) => (Lane::Request, now),
-            (_, Some(Refusal::Failed)) if is_durable => (Lane::Failing, now + MIN_FAILING_DELAY),
+            (_, Some(Refusal::Failed)) => (Lane::Failing, now + MIN_FAILING_DELAY),
             (_, Some(Refusal::Until(until))) => (Lane::Delayed, until),
             _ => (Lane::Transient, now),
         };
@@ -167,7 +166,7 @@ impl Entry {
             delay = delay.max((now.saturating_sub(self.first) / SPENT_BUDGET_DIVISOR).min(left / 2));
         }
         self.due = earliest.max(now + delay);
-        if std::mem::take(&mut self.is_urgent) && is_durable && lane <= Lane::Transient {
+        if std::mem::take(&mut self.is_urgent) && lane <= Lane::Transient {
             self.skip_backoff();
         }
     }
@@ -205,8 +204,6 @@ pub(super) struct Schedule {
     order: BTreeSet<(Lane, Duration, Subject)>,
     /// When the last attempt of each lane started, whichever node led.
     starts: BTreeMap<Lane, Duration>,
-    /// Whether failing attempts can end early, so that retries cannot hold their share for long.
-    has_share: bool,
     is_turn_of_newest: bool,
     /// Delayed questions that may start without spacing. Each success of one earns two.
     credits: usize,
@@ -230,15 +227,13 @@ impl Schedule {
     /// Updates the schedule from the ledger's waiting lists.
     pub fn see(&mut self, state: &State, view: &View<'_>) {
         let now = view.now;
-        let is_durable = state.rules().has_durable_questions();
-        self.has_share = is_durable;
         let is_activated = self.activations.replace(state.activations).is_some_and(|known| known != state.activations);
         if now < self.next_scan && !is_activated {
             return;
         }
         let length = state.queue.waiting.len();
         self.next_scan = now + scan_interval(length + state.queue.durable.retries.len());
-        let others = if is_durable { u32::try_from(length).unwrap_or(u32::MAX) } else { 0 };
+        let others = u32::try_from(length).unwrap_or(u32::MAX);
         let longest_delay = MAX_RETRY_DELAY + NEGLECT_ALLOWANCE / 2 * others.saturating_sub(1);
         let mut before = std::mem::take(&mut self.entries);
         for (subject, waiting) in Subject::all_waiting(state) {
@@ -263,8 +258,7 @@ impl Schedule {
             if (was_idle && entry.is_running) || (has_failed_again && (was_idle || entry.lane == Lane::Failing)) {
                 self.starts.insert(entry.lane, now);
             }
-            // Before version 5, a task keeps its bundle.
-            if is_activated && (is_durable || waiting.task.is_none()) {
+            if is_activated {
                 entry = Entry { first: now, early_retries: 0, failed_starts: 0, is_urgent: entry.is_running, ..entry };
                 entry.skip_backoff();
             }
@@ -274,11 +268,9 @@ impl Schedule {
         }
         // If a question left the list without being closed, its attempt succeeded.
         let is_closed = |id: QuestionId| state.queue.closed.iter().any(|closed| closed.id == id);
-        before.retain(|subject, entry| {
-            (entry.is_running || is_durable) && subject.event().is_some_and(|id| !is_closed(id))
-        });
+        before.retain(|subject, _| subject.event().is_some_and(|id| !is_closed(id)));
         let has_recovered = self.note_successes(&before, now);
-        if is_durable && (is_activated || has_recovered) {
+        if is_activated || has_recovered {
             self.recovery_end = now + RECOVERY_PERIOD;
             self.failures = 0;
         }
@@ -326,7 +318,7 @@ impl Schedule {
         let share = state.settings.as_ref().map_or(1, |settings| settings.max_open_tasks / 4);
         let allowance = NEGLECT_ALLOWANCE + slow / share.clamp(1, ASSUMED_SLOW_RETRIES);
         let is_old = |at: Duration| view.now >= at + NEGLECT_TIMEOUT + slow;
-        let is_busy = self.has_share && !is_old(self.last_progress);
+        let is_busy = !is_old(self.last_progress);
         let is_neglected = |entry: &Entry| match entry.lane {
             Lane::Request => is_old(entry.last.max(self.last_start(..=Lane::Request).unwrap_or_default())),
             lane if lane == Lane::Slot || !is_busy => is_old(entry.last),
@@ -354,26 +346,25 @@ impl Schedule {
             return other;
         }
         // Events get half of the capacity. While new triggers wait, the spacing gives them about a quarter, even if each
-        // attempt lasts a minute. From version 5, they may always fill that quarter.
+        // attempt lasts a minute. They may always fill that quarter.
         let must_yield = load.is_contested
             && now >= self.recovery_end
-            && !(self.has_share && load.events < load.max_open / 4)
+            && load.events >= load.max_open / 4
             && !has_passed(self.last_start(Lane::Transient..), spacing);
         if must_yield || load.events >= (load.max_open / 2).max(1) {
             return None;
         }
-        let is_behind_new = self.has_share && load.has_new;
         let interval = |lane| match lane {
             Lane::Failing => FAILING_INTERVAL,
             Lane::Delayed if self.credits > 0 => Duration::ZERO,
-            Lane::Delayed if !is_behind_new => DELAYED_INTERVAL,
-            Lane::Transient if !(is_behind_new && self.is_outage()) => Duration::ZERO,
+            Lane::Delayed if !load.has_new => DELAYED_INTERVAL,
+            Lane::Transient if !(load.has_new && self.is_outage()) => Duration::ZERO,
             _ => YIELDING_INTERVAL,
         };
         let lanes = [Lane::Transient, Lane::Delayed, Lane::Failing].map(|lane| (self.starts.get(&lane).copied(), lane));
         let open = lanes.into_iter().filter(|(start, lane)| has_passed(*start, interval(*lane)));
         let (_, lane, oldest) = open.filter_map(|(start, lane)| Some((start, lane, first(lane, now)?))).min()?;
-        let is_long = self.has_share && self.entries.len() > NEWEST_QUESTIONS;
+        let is_long = self.entries.len() > NEWEST_QUESTIONS;
         let mut newest =
             self.entries.iter().rev().take(if is_long && self.is_turn_of_newest { NEWEST_QUESTIONS } else { 0 });
         let newest = newest.find(|(_, entry)| entry.lane == lane && entry.due <= now && !entry.is_running);

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::replication::previews::Certificates;
 use crate::replication::replica::Replica;
+use crate::rpc::requests::{OLD_LEDGER, RequestCode};
 use crate::util::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS, linger};
 
 /// Identifies this node in one cluster.
@@ -156,7 +157,7 @@ impl LedgerClient {
     /// How long a command or response should wait to share a message with others. `None` unless the cluster is under load.
     /// `pending_tasks` are about to be created.
     pub(crate) fn linger(&self, pending_tasks: usize) -> Option<Duration> {
-        linger(self.replica.uncertified_tasks() + pending_tasks).filter(|_| self.read(State::rules).allows_groups())
+        linger(self.replica.uncertified_tasks() + pending_tasks)
     }
 
     /// Like [`Self::propose`], but the command may share a log entry with those that follow within `linger`. It may then
@@ -170,8 +171,7 @@ impl LedgerClient {
         self.groups.add((), body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
     }
 
-    /// Proposes commands in order, in as few log entries as possible. Returns one result for each. Several commands need a
-    /// ledger version with groups.
+    /// Proposes commands in order, in as few log entries as possible. Returns one result for each.
     pub(crate) async fn propose_all(&self, commands: &[&Command]) -> Vec<Proposed> {
         let mut results: Vec<Proposed> = Vec::new();
         while let Some(rest @ [first, ..]) = commands.get(results.len()..) {
@@ -201,6 +201,10 @@ impl LedgerClient {
 
     /// Signs and commits a command, and returns the encoded reply.
     async fn commit(&self, command: &Command) -> Result<Bytes, CommandError> {
+        if !self.read(State::rules).is_runnable() && !matches!(command, Command::ClusterSettings { .. }) {
+            let code = RequestCode::NotNow.code().to_owned();
+            return Err(CommandError::Refused { code, message: OLD_LEDGER.to_owned() });
+        }
         let Identity { node, cluster, epoch } = self.identity;
         let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
         let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use eigenshift_consensus::{ApprovedMembers, MachineError, Peer, StateMachine};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Halt, LedgerEntry, Machine, Member, Payload, Refusal, Reply, SignedCommand, State};
-use eigenshift_types::{B256, Certificate, NodeId, ResponseKey};
+use eigenshift_types::{B256, Certificate, NodeId, ResponseKey, keccak256};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -128,7 +128,10 @@ impl StateMachine for Replica {
         let (replies, halted, applied) = {
             let mut machine = self.machine.write();
             let replies = machine.apply_prepared(prepared, &entries);
-            (replies, machine.halted().cloned(), machine.state().applied)
+            let state = machine.state();
+            // Members that have applied the same index must log the same digest. It is computed only if the filter selects the line.
+            tracing::trace!(target: "eigenshift::ledger_digest", index = state.applied, digest = %keccak256(state.snapshot()));
+            (replies, machine.halted().cloned(), state.applied)
         };
         if earlier_limit != self.read(max_voters) {
             self.former_max_voters = earlier_limit.map(|limit| (applied, limit));

@@ -166,8 +166,7 @@ impl ResultReader {
         let deadline = self.ctx.now() + wait;
         // Between two attempts, an application's task has not ended.
         let is_retried = |state: &State, task: &Task| {
-            state.rules().retries_slots_and_requests()
-                && matches!(state_of(task), ResultState::Expired | ResultState::Failed)
+            matches!(state_of(task), ResultState::Expired | ResultState::Failed)
                 && state.deadline_ms().is_some()
                 && state.queue.waiting_for(task).is_some()
                 && self.ctx.application_tasks.contains(&task.trigger)

@@ -6,8 +6,9 @@ use eigenshift_consensus::{AskError, Refusal};
 use eigenshift_env::threads::PoolClosed;
 use eigenshift_types::logic::CallError;
 
-/// The error code with which a member rejects a request kind from a later release.
-pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();
+/// Why a node refuses work, with the code `not-now`, while its ledger is not runnable.
+pub(crate) const OLD_LEDGER: &str =
+    "the cluster is still raising its ledger version: `eigenshift doctor` says what it waits for";
 
 /// Why a node rejects a request of its operator or of another member.
 ///
@@ -38,9 +39,8 @@ pub(crate) enum RequestCode {
     Internal,
     /// A member runs an older release that does not support this kind of request. Upgrade that member.
     UnknownRequest,
-    /// No such question is waiting, or the ledger version is below 4. `eigenshift task questions` lists the waiting questions.
-    /// For `task unlock`: the ledger version is below 5, the chain has no such table,
-    /// or no open question needs the unlock on this node.
+    /// No such question is waiting. `eigenshift task questions` lists the waiting questions.
+    /// For `task unlock`: the chain has no such table, or no open question needs the unlock on this node.
     UnknownQuestion,
     /// This node cannot bootstrap or join a successor cluster. The message gives the reason.
     NoRecovery,
@@ -50,8 +50,6 @@ pub(crate) enum RequestCode {
     NoBundles,
     /// The body is not a bundle: a 4-byte manifest length, the manifest, then the component.
     MalformedBundle,
-    /// A publisher that has since been removed proposed the same bundle. Raise `version` in its `avs.toml`.
-    RevokedBundle,
     /// The bundle changes the `lag` of a source chain whose events create tasks, which would skip or repeat events. Keep `lag`, or first
     /// deploy a version without that chain's triggers.
     ChangedLag,
@@ -84,7 +82,6 @@ impl RequestCode {
             Self::Native => "native",
             Self::NoBundles => "no-bundles",
             Self::MalformedBundle => "no-bundle",
-            Self::RevokedBundle => "invalid-bundle",
             Self::ChangedLag => "changed-lag",
             Self::UntrustedBundle => "untrusted-bundle",
             Self::UnknownBundle => "unknown-bundle",
@@ -111,7 +108,6 @@ impl RequestCode {
             | Self::Native
             | Self::NoBundles
             | Self::MalformedBundle
-            | Self::RevokedBundle
             | Self::ChangedLag
             | Self::UntrustedBundle
             | Self::UnknownBundle

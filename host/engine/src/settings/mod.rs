@@ -4,6 +4,9 @@
 //! release, the proposal that they approve, and their signature. Any approving member commits the change once it has signatures from a
 //! majority of voters, so the proposer need not stay online.
 //!
+//! While the ledger is too old to run, every node approves the next version, whatever its operator has proposed or withdrawn, and without
+//! a cooldown or a margin of stake: nothing is answered meanwhile. It goes one version at a time, because voters of 0.6 approve no jump.
+//!
 //! # Layout
 //! - this file: the members' approvals, and the driver that acts on them.
 //! - `rules`: which changes a node approves.
@@ -18,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_consensus::AskError;
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Member, Settings, State, majority};
@@ -35,8 +37,7 @@ use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;
 use crate::peers::sample::sample;
-use crate::peers::{self, PeerError, approvals, messages};
-use crate::rpc::requests;
+use crate::peers::{self, approvals, messages};
 use crate::status::ProposedSettings;
 use crate::util::json_file::JsonFile;
 use keys::differences;
@@ -46,9 +47,6 @@ pub use rules::{Proposal, SettingsError, deadline_problem};
 
 /// Default cooldown: after a settings change, a node does not sign another change for this long.
 pub const DEFAULT_COOLDOWN: Duration = Duration::from_secs(600);
-
-/// The release that is assumed for a member that does not support the [`SettingsApproval`] request.
-pub const FIRST_RELEASE: &str = "0.1.0";
 
 /// How often a node resends its approval while a proposal is open.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -110,6 +108,12 @@ fn current_settings(state: &State, settings: &Settings) -> Proposal {
     }
 }
 
+/// The next version, if the ledger is too old to run.
+fn required_raise(state: &State) -> Option<Proposal> {
+    let now = state.settings.as_ref().filter(|now| !now.rules().is_runnable())?;
+    Some(Proposal::new(state.settings_revision + 1, Settings { ledger_version: now.ledger_version + 1, ..now.clone() }))
+}
+
 impl Ballot {
     pub async fn open(ctx: Arc<AvsContext>, file: JsonFile, cooldown: Duration) -> Self {
         let cluster = ctx.identity.cluster;
@@ -144,9 +148,12 @@ impl Ballot {
     }
 
     pub fn approval(&self) -> SettingsApproval {
-        let approves = self.known.lock().own.approves.clone();
-        let approves = approves.filter(|proposal| self.ctx.ledger.read(|state| proposal.check(state).is_ok()));
-        let signable = approves.as_ref().filter(|proposal| self.cooldown_left(proposal.revision - 1).is_zero());
+        let raise = self.ctx.ledger.read(required_raise);
+        let is_raise = raise.is_some();
+        let own = self.known.lock().own.approves.clone();
+        let approves = raise.or(own.filter(|proposal| self.ctx.ledger.read(|state| proposal.check(state).is_ok())));
+        let signable =
+            approves.as_ref().filter(|proposal| is_raise || self.cooldown_left(proposal.revision - 1).is_zero());
         let signature = signable.map(|proposal| approvals::sign(&self.ctx, claim(proposal)));
         SettingsApproval { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
     }
@@ -217,14 +224,8 @@ impl Ballot {
         let body = Some(approval.clone());
         self.record(own, approval);
         let ask = async |node: NodeId| {
-            match peers::ask_within::<messages::Stance>(&self.ctx.group, node, &body, REPLY_TIMEOUT).await {
-                Ok(reply) => self.receive(node, reply)?,
-                Err(PeerError::Ask(AskError::Refused { code, .. })) if code == requests::UNKNOWN => {
-                    let release = FIRST_RELEASE.to_owned();
-                    self.record(node, SettingsApproval { release, ledger: 2..=2, approves: None, signature: None });
-                }
-                Err(_) => return None,
-            }
+            let reply = peers::ask_within::<messages::Stance>(&self.ctx.group, node, &body, REPLY_TIMEOUT).await;
+            self.receive(node, reply.ok()?)?;
             Some(node)
         };
         let others: Vec<NodeId> = members.into_iter().filter(|node| *node != own).collect();
@@ -239,7 +240,7 @@ impl Ballot {
     /// The proposals that are valid as the next settings, with their approvers.
     pub fn proposed(&self, state: &State) -> Vec<ProposedSettings> {
         let cooldown = self.cooldown_left(state.settings_revision);
-        let cooldown = (!cooldown.is_zero())
+        let cooldown = (!cooldown.is_zero() && state.rules().is_runnable())
             .then(|| format!("the cooldown after the last change has {} s left", cooldown.as_secs() + 1));
         let known = self.known.lock();
         let mut all = BTreeMap::new();
@@ -377,6 +378,15 @@ impl Ballot {
     fn log_change(&self, before: &Proposal, active: &Proposal) {
         self.known.lock().log_line_counts.clear();
         let digest = active.as_change_of(before).digest();
+        let own = self.known.lock().own.approves.clone();
+        if let Some(own) = own.filter(|own| own.revision == before.revision + 1 && !own.is_upgrade_of(&before.settings))
+            && !before.settings.rules().is_runnable()
+        {
+            tracing::info!(target: "eigenshift::audit", event = "settings-proposal-dropped", digest = %own.digest());
+            tracing::warn!(
+                "the raise of the ledger version has ended this operator's settings proposal: propose it again"
+            );
+        }
         let changes = differences(before, active).join("; ");
         tracing::info!(target: "eigenshift::audit", event = "settings-active", revision = active.revision, %digest, changes);
         tracing::info!("the cluster settings changed: {changes}");

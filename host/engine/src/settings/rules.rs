@@ -1,7 +1,7 @@
 //! Decides which settings changes a node approves.
 //!
 //! The ledger accepts any settings that a majority of voters signed. The limits in this module hold because honest
-//! voters do not sign settings that violate them. The limits therefore also apply to clusters of release 0.1.
+//! voters do not sign settings that violate them.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,7 @@ use eigenshift_types::{B256, NodeId, OperatorSet, frame, keccak256};
 
 use crate::chain::operator_sets::missing_stake;
 pub use crate::peers::bodies::Proposal;
+use crate::rpc::requests::OLD_LEDGER;
 
 /// How far a threshold may fall in one change, in percentage points.
 const MAX_THRESHOLD_DROP: u8 = 10;
@@ -101,9 +102,8 @@ pub(super) enum UpgradeBlocker {
 pub fn deadline_problem(settings: &Settings, deadline_ms: u64) -> Option<&'static str> {
     match settings.expiry {
         _ if deadline_ms == 0 => None,
-        _ if !settings.rules().has_question_queue() => Some("deadline needs ledger version 4"),
         _ if !(1000..=MAX_DEADLINE_MS).contains(&deadline_ms) => Some("deadline must be 1 second to 365 days"),
-        Expiry::Blocks(_) => Some("deadline needs expiry, not expiry-blocks: set expiry too, or deadline = \"expiry\""),
+        Expiry::Blocks(_) => Some("deadline needs expiry, not expiry-blocks: set expiry too"),
         Expiry::Ms(_) => None,
     }
 }
@@ -169,15 +169,16 @@ impl Proposal {
         if now.ledger_version != next.ledger_version && !self.is_upgrade_of(now) {
             return Err(SettingsError::Invalid("the ledger version can only increase by one, with no other change"));
         }
-        if self.deadline_ms.is_some() && !now.rules().has_question_queue() {
+        if !now.rules().is_runnable() && !self.is_upgrade_of(now) {
+            return Err(SettingsError::NotNow(OLD_LEDGER.to_owned()));
+        }
+        if deadline_ms == 0 && state.queue.deadline_ms > 0 {
             return Err(SettingsError::Invalid(
-                "deadline needs ledger version 4: run `eigenshift cluster upgrade` first",
+                "a cluster keeps its deadline: for one attempt, set it to `expiry`'s value",
             ));
         }
-        if self.publisher_threshold.is_some() && !now.rules().allows_publisher_thresholds() {
-            return Err(SettingsError::Invalid(
-                "publisher-threshold needs ledger version 5: run `eigenshift cluster upgrade` first",
-            ));
+        if matches!((now.expiry, next.expiry), (Expiry::Ms(_), Expiry::Blocks(_))) {
+            return Err(SettingsError::Invalid("expiry-blocks allows no retries: set expiry and deadline instead"));
         }
         if let Some(why) = next.problem().or(deadline_problem(next, deadline_ms)).or(threshold_problem(next, threshold))
         {
@@ -277,7 +278,7 @@ mod tests {
         let revisions = [0, 1, 2].map(|revision| verdict(&sim, revision, |settings| settings.window_ms = 1));
         assert_eq!(revisions, ["outdated-proposal", "valid", "outdated-proposal"]);
         type Change = fn(&mut Settings);
-        let cases: [(Change, &str); 11] = [
+        let cases: [(Change, &str); 12] = [
             (|_| {}, "settings-unchanged"),
             (|settings| settings.rotation.mode = Mode::Assignment, "fixed-setting"),
             (|settings| settings.curve = eigenshift_bls::Curve::Bls12381, "fixed-setting"),
@@ -286,7 +287,8 @@ mod tests {
             (|settings| settings.max_request_bytes = 0, "fixed-setting"),
             (|settings| settings.max_response_bytes = 0, "fixed-setting"),
             (|settings| settings.retention = 0, "invalid-settings"),
-            (|settings| settings.ledger_version += 1, "valid"),
+            (|settings| settings.expiry = Expiry::Blocks(50), "invalid-settings"),
+            (|settings| settings.ledger_version += 1, "invalid-settings"),
             (|settings| settings.ledger_version += 2, "invalid-settings"),
             (|settings| (settings.ledger_version, settings.window_ms) = (3, 1), "invalid-settings"),
         ];
@@ -296,14 +298,32 @@ mod tests {
     }
 
     #[test]
-    fn a_publisher_threshold_needs_version_5_and_enough_publishers_and_hides_in_no_upgrade() {
+    fn a_deadline_can_be_set_but_not_removed() {
+        let mut state = Sim::with(|_| {}).state().clone();
+        let settings = Settings { window_ms: 1, ..state.settings.clone().unwrap() };
+        for (before, after, is_valid) in [(0, 0, true), (0, 5_000, true), (9_000, 5_000, true), (9_000, 0, false)] {
+            state.queue.deadline_ms = before;
+            let proposal = Proposal { deadline_ms: Some(after), ..Proposal::new(1, settings.clone()) };
+            assert_eq!(proposal.check(&state).is_ok(), is_valid, "{before} to {after}");
+        }
+    }
+
+    #[test]
+    fn an_old_ledger_takes_only_its_next_version() {
+        let sim = Sim::with(|settings| settings.ledger_version = 3);
+        assert_eq!(verdict(&sim, 1, |settings| settings.ledger_version = 4), "valid");
+        assert_eq!(verdict(&sim, 1, |settings| settings.ledger_version = 5), "invalid-settings");
+        assert_eq!(verdict(&sim, 1, |settings| settings.window_ms = 1), "not-now");
+    }
+
+    #[test]
+    fn a_publisher_threshold_needs_enough_publishers_and_hides_in_no_upgrade() {
         for (now, next, threshold, expected) in [
-            (5, 5, 2, "valid"),
-            (5, 5, 1, "settings-unchanged"),
-            (5, 5, 0, "invalid-settings"),
-            (5, 5, 3, "invalid-settings"),
-            (4, 4, 2, "invalid-settings"),
-            (4, 5, 2, "invalid-settings"),
+            (7, 7, 2, "valid"),
+            (7, 7, 1, "settings-unchanged"),
+            (7, 7, 0, "invalid-settings"),
+            (7, 7, 3, "invalid-settings"),
+            (6, 7, 2, "invalid-settings"),
         ] {
             let sim = Sim::with(|settings| {
                 settings.ledger_version = now;

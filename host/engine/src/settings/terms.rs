@@ -90,7 +90,7 @@ impl Dispute {
         let claims = ctx.claims().ok()?;
         let active = ctx.ledger.read(|state| state.bundle);
         let publication = || ctx.ledger.read(|state| state.publication(active).cloned());
-        let barred = match authority.is_barred(active, authority.rules(&claims), publication) {
+        let barred = match authority.is_barred(active, publication) {
             Ok(is_barred) => Some(active).filter(|_| is_barred && ctx.versions.get(active).is_some()),
             Err(error) => {
                 let text = format!(

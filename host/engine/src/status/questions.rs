@@ -32,7 +32,6 @@ pub struct QuestionStatus {
     /// Voters whose operators want to abandon it.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub abandoned_by: Vec<NodeId>,
-    /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
     pub diagnosis: Option<Diagnosis>,
     /// The start of its decoded request, if this node knows that.
@@ -148,7 +147,7 @@ pub struct QuestionsStatus {
     pub deadline_ms: Option<u64>,
     /// The block of a waiting question, if none of this node's endpoints has that block's state.
     pub unreadable_block: Option<u64>,
-    /// None if an activation starts no sweep: before ledger version 5, or without a deadline.
+    /// None if an activation starts no sweep, because the settings have no deadline.
     #[serde(default)]
     pub sweep: Option<SweepStatus>,
     /// Whether so many questions wait that new ones stay on chain.
@@ -166,7 +165,6 @@ pub struct QuestionsStatus {
     /// Number of slots and requests with a failed attempt.
     #[serde(default)]
     pub waiting_triggers: usize,
-    /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
     pub headline: Option<Headline>,
     /// All open questions, slots and requests, by cause and party: those that need somebody first, then the largest.

@@ -25,7 +25,6 @@ fn printable(text: &str) -> String {
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Readiness {
     Ready,
-    /// Before ledger version 4, a node knows this only about itself.
     Waiting {
         why: String,
     },
@@ -109,10 +108,10 @@ pub struct ProposedStatus {
     /// Members that refuse to run it, with their reasons.
     #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
     pub refused: BTreeMap<NodeId, String>,
-    /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none, and from release 0.2 or earlier.
+    /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none.
     #[serde(default)]
     pub stakes: Vec<ReadyStake>,
-    /// All members. Empty from release 0.2 or earlier.
+    /// All members.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Readiness>))]
     pub members: BTreeMap<NodeId, Readiness>,
@@ -149,10 +148,7 @@ impl ProposedStatus {
                 count => format!("{count} members are ready"),
             });
         }
-        // Release 0.2 lists only the refusals.
-        let refusals = self.refused.iter().map(|(node, why)| (*node, Readiness::Refused { why: why.clone() }));
-        let members: BTreeMap<NodeId, Readiness> = refusals.chain(self.members.clone()).collect_tree();
-        parts.extend(members.into_iter().filter_map(|(node, readiness)| readiness.describe(node)));
+        parts.extend(self.members.iter().filter_map(|(node, readiness)| readiness.describe(*node)));
         parts.join("; ")
     }
 }
@@ -216,8 +212,8 @@ mod tests {
     const NEW: B256 = B256::repeat_byte(2);
 
     /// A cluster of four in which all but the returned member have `NEW` ready.
-    fn three_ready(version: u32) -> (State, NodeId) {
-        let mut state = Sim::with(|settings| settings.ledger_version = version).state().clone();
+    fn three_ready() -> (State, NodeId) {
+        let mut state = Sim::with(|_| {}).state().clone();
         let mut ready = state.voters.clone();
         let last = ready.pop_last().unwrap();
         state.bundle_reports.entry(NEW).or_default().ready = ready;
@@ -226,24 +222,24 @@ mod tests {
 
     #[test]
     fn progress_names_the_stakes_and_who_is_missing() {
-        let (mut state, last) = three_ready(3);
+        let (mut state, last) = three_ready();
         let progress = |state: &State, own_wait| ProposedStatus::of(state, NEW, last, own_wait).progress();
-        let stakes = "75 % of the stake is ready, 77 % is needed";
+        let stakes = "75 % of the stake is ready, 77 % is needed (67 % if every member that is up is ready)";
         assert_eq!(progress(&state, None), format!("{stakes}; node {last} has not reported"));
         let own_wait = Some((last, "no secret".to_owned()));
         assert_eq!(progress(&state, own_wait), format!("{stakes}; node {last} waits: no secret"));
         state.members.get_mut(&last).unwrap().down = true;
         assert_eq!(progress(&state, None), format!("{stakes}; node {last} is down"));
 
-        let (mut state, _) = three_ready(4);
+        let (mut state, _) = three_ready();
         state.bundle_reports.get_mut(&NEW).unwrap().waiting.insert(last, "no\nsecret".to_owned());
-        let expected = format!("{stakes} (67 % if every member that is up is ready); node {last} waits: no secret");
+        let expected = format!("{stakes}; node {last} waits: no secret");
         assert_eq!(progress(&state, None), expected);
     }
 
     #[test]
     fn a_member_that_cannot_load_the_active_bundle_is_left_behind() {
-        let (mut state, last) = three_ready(4);
+        let (mut state, last) = three_ready();
         assert!(left_behind(&state, last, None).is_empty());
         state.bundle = NEW;
         let why = "no grant".to_owned();
@@ -253,7 +249,9 @@ mod tests {
 
     #[test]
     fn the_status_of_another_release_is_read_and_printed_without_control_characters() {
-        let json = format!(r#"{{"digest":"{NEW}","by":1,"ready":[1,2],"refused":{{"3":"no\u001bfuel"}}}}"#);
+        let json = format!(
+            r#"{{"digest":"{NEW}","by":1,"ready":[1,2],"refused":{{}},"members":{{"3":{{"state":"refused","why":"no\u001bfuel"}}}}}}"#
+        );
         let status: ProposedStatus = serde_json::from_str(&json).unwrap();
         assert_eq!(status.progress(), "2 members are ready; node 3 refuses it: no fuel");
         assert_eq!(serde_json::from_str::<Readiness>(r#"{"state":"later"}"#).unwrap(), Readiness::Unreported);

@@ -152,7 +152,6 @@ pub struct OperatorOutcome {
     /// Its share of the first quorum.
     pub stake_percent: Option<u8>,
     pub state: OperatorState,
-    /// None from nodes of release 0.3 and earlier.
     pub cause: Option<Cause>,
     /// Why it has no response, or why its response or transaction fails.
     pub detail: Option<String>,

@@ -60,14 +60,12 @@ pub(crate) struct Progress {
 /// Lists this node's duties. Also updates `first_seen`, which records when this node first saw each unsettled task.
 pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since<TaskId>) -> Duties {
     first_seen.see(state.unsettled_tasks().map(Task::id), local.now);
-    let joined = state.members.get(&local.node).map(|member| member.joined_at);
+    let is_member = state.members.contains_key(&local.node);
     let mut duties = Duties::default();
     for task in state.unsettled_tasks() {
         let Task { aggregator, assignment_epoch, disputed, .. } = *task;
-        // A node that has not caught up may still see tasks that ended long ago as open. A task that predates this node's join may have
-        // been signed by an earlier node of the same operator, whose disk is lost. With locks, the worker decides that case.
-        let may_sign = joined.is_some_and(|joined| task.first_created_at > joined || state.rules().locks_answers());
-        if task.is_live() && local.caught_up && may_sign {
+        // A node that has not caught up may still see tasks that ended long ago as open.
+        if task.is_live() && local.caught_up && is_member {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
             let certified = task.certificates.keys().cloned().collect_tree();
             duties.respond.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });

@@ -30,9 +30,6 @@ struct EndedTask {
     signed: Option<bool>,
     /// Whether enough operators signed the same result.
     is_certified: bool,
-    /// Whether the task belongs to a question (a contract event) that will not be retried, because ledger versions before 4 have no retry
-    /// queue.
-    is_last_attempt: bool,
 }
 
 impl EndedTask {
@@ -48,17 +45,13 @@ impl EndedTask {
             operators: signers.set.operators.len(),
             signed: position.map(|position| signers.has_signed(position)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
-            is_last_attempt: !state.rules().has_question_queue() && QuestionId::of_task(task).is_some(),
         })
     }
 
     fn report(&self, counters: &Counters, answers: &Answers, is_summarized: bool) {
-        let Self { index, outcome, signers, operators, signed, is_certified, is_last_attempt } = self;
+        let Self { index, outcome, signers, operators, signed, is_certified } = self;
         let task = *index;
         counters.add(Counter::Task, outcome_name(outcome));
-        if *is_last_attempt && *outcome == Outcome::Expired {
-            counters.add(Counter::Question, Closing::Deadline.name());
-        }
         let own_note = match signed {
             Some(true) => "",
             Some(false) => ", but not this operator",
@@ -136,8 +129,7 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
     } else {
         sample.failures += 1;
         // A closing says whether it is a loss.
-        let has_closing =
-            is_disposable(state, task) || (QuestionId::of_task(task).is_some() && state.rules().has_question_queue());
+        let has_closing = is_disposable(state, task) || QuestionId::of_task(task).is_some();
         sample.has_loss |= waiting.is_none() && !has_closing;
     }
     if waiting.is_none() {

@@ -19,14 +19,12 @@ use crate::bundles::{Bundles, MAX_REASON_CHARS};
 use crate::context::AvsContext;
 use crate::context::trial::Suspect;
 use crate::logic::observed::ObservationRequest;
-use crate::logic::triggers::plan_event;
-use crate::logic::triggers::{MAX_EARLY_MS, counts_blocks, schedule_of, slot_number};
+use crate::logic::triggers::{self, MAX_EARLY_MS, counts_blocks, plan_event, schedule_of, slot_number};
 use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::find_event;
-use crate::tasks::sources::feeds::feeds_of;
 use crate::tasks::sources::slots::slot_at;
 use crate::tasks::validate::check::check_operator_set;
 use crate::telemetry::counters::Counter;
@@ -215,7 +213,7 @@ fn unavailable(error: impl std::fmt::Display) -> CallError {
 /// Whether a version gets the work of a call done. False if the call is forged, or does not count.
 async fn succeeds(ctx: &Arc<AvsContext>, logic: &dyn Callbacks, call: &FailedCall) -> Result<bool, CallError> {
     match call {
-        FailedCall::EventFilters => feeds_of(ctx, logic).await.map(|_| true),
+        FailedCall::EventFilters => triggers::feeds(logic).await.map(|_| true),
         FailedCall::Trigger { id, block } => wants_task(ctx, logic, id, *block).await,
         FailedCall::Submit(index) | FailedCall::IsAnswered(index) => {
             let (Some(submission), Some(task)) = (logic.submission(), certified_task(ctx, *index).await?) else {
@@ -268,7 +266,7 @@ async fn wants_task(ctx: &AvsContext, logic: &dyn Callbacks, id: &TriggerId, blo
         }
         let event = find_event(ctx, &question).await.map_err(unavailable)?;
         let event = event.ok_or_else(|| unavailable("the event is not known"))?;
-        if !event.is_selected(&feeds_of(ctx, logic).await?) {
+        if !event.is_selected(&triggers::feeds(logic).await?) {
             return Ok(false);
         }
         plan_event(source, &event).await?

@@ -214,7 +214,6 @@ fn an_event_is_answered_under_one_index_also_after_a_restart() {
     guard.record(event(1), &[signed("b", 2)], &[]).unwrap();
     guard.close();
     let guard = fixture.open(false);
-    assert_eq!([1, 2].map(|index| guard.other_task(event(index)).unwrap()), [None, Some(1)]);
     let refused = guard.record(event(2), &[signed("a", 3)], &[]);
     assert!(matches!(refused, Err(GuardError::Equivocation { .. })), "{refused:?}");
     assert_eq!(guard.signed(event(2)).unwrap(), []);

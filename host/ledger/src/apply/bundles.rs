@@ -424,7 +424,3 @@ fn fails_for_a_third(state: &State, set: &OperatorSet, reporters: &BTreeSet<Node
     };
     QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().any(reaches_one_third))
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::active_bundle_fails as active_fails;

@@ -19,7 +19,7 @@ fn leave(node: NodeId) -> Command {
 
 #[test]
 fn the_last_member_stays() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     for operator in (1..sim.operators.len()).rev() {
         let command = leave(sim.operators[operator].node);
         must(&mut sim, operator, &command);
@@ -406,7 +406,7 @@ fn plan() -> Command {
 
 #[test]
 fn a_task_that_expires_at_a_block_ends_only_with_that_block_or_a_later_one() {
-    let mut sim = Sim::with(|settings| settings.expiry = Expiry::Blocks(10));
+    let mut sim = Sim::from_version_2(|settings| settings.expiry = Expiry::Blocks(10));
     open(&mut sim, true);
     let expire = |at| Command::Close { task: 0, outcome: Outcome::Expired, at };
     assert_eq!(outcome(&sim.log_as(0, &expire(None))), "wrong-phase");
@@ -436,7 +436,7 @@ fn before_the_bootstrap_every_other_command_is_refused() {
 
 #[test]
 fn the_number_of_response_keys_is_limited() {
-    let mut sim = Sim::with(|settings| settings.keys_per_task = 2);
+    let mut sim = Sim::from_version_2(|settings| settings.keys_per_task = 2);
     open(&mut sim, true);
     for name in ["a", "b"] {
         let certify = sim.certify(0, name, &[0, 1, 2], 1);

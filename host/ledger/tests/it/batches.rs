@@ -10,7 +10,7 @@ use crate::table::must;
 
 /// Operator 0 leads, and aggregates the first task. Without batches, the turn ends after each task.
 fn on(version: u32) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 128;

@@ -21,7 +21,7 @@ const NEW: B256 = B256::repeat_byte(0xb1);
 /// A cluster in which operator 3's account is a publisher.
 fn with_publisher() -> Sim {
     let publishers = vec![Sim::empty().operators[3].address()];
-    Sim::with(|settings| settings.publishers = publishers)
+    Sim::from_version_2(|settings| settings.publishers = publishers)
 }
 
 fn proposal(sim: &Sim, digest: B256, publisher: usize, sequence: u64) -> Command {
@@ -198,7 +198,7 @@ fn rollback_needs_no_signature_when_a_third_of_the_stake_cannot_respond() {
 /// A cluster in which `NEW` is active, and a member counts against it when its responses to two tasks differ.
 fn on_trial(tasks: u32) -> Sim {
     let publishers = vec![Sim::empty().operators[3].address()];
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.publishers = publishers;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;
@@ -388,7 +388,7 @@ proptest! {
 /// A cluster of this ledger version in which `NEW` is proposed.
 fn proposed_on(version: u32) -> Sim {
     let publishers = vec![Sim::empty().operators[3].address()];
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.publishers = publishers;
         settings.ledger_version = version;
     });
@@ -467,7 +467,7 @@ fn failure(unix_ms: u64) -> FailureReport {
 
 #[test]
 fn failures_far_apart_do_not_add_up_to_a_rollback() {
-    let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+    let mut sim = Sim::from_version_2(|settings| settings.ledger_version = 5);
     let later = 1000 * REPORT_LIFETIME_MS;
     for (operator, time, fails) in [(1, 0, false), (2, later, false), (2, later, false), (1, later, true)] {
         must(&mut sim, operator, &Command::BundleFailure(Box::new(failure(time))));
@@ -486,7 +486,7 @@ fn a_failure_report_is_bounded_and_needs_version_5_and_the_current_activation() 
         (5, FailureReport { reason: "x".repeat(1025), ..failure(0) }),
         (5, FailureReport { call: Some(call), ..failure(0) }),
     ] {
-        let mut sim = Sim::with(|settings| settings.ledger_version = version);
+        let mut sim = Sim::from_version_2(|settings| settings.ledger_version = version);
         assert_ne!(outcome(&sim.log_as(1, &Command::BundleFailure(Box::new(report)))), "accepted");
         assert!(sim.state().trial.failures.is_empty() && sim.state().no_answers.is_empty());
     }

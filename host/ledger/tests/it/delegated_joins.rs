@@ -10,7 +10,7 @@ use crate::table::must;
 pub const MIDDLEWARE: Registry = Registry::Middleware { address: Address::repeat_byte(9) };
 
 fn on(version: u32, registry: Registry) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.registry = registry;
     })

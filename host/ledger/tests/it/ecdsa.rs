@@ -38,7 +38,7 @@ fn bls_registry() -> Registry {
 
 /// Operator 0 leads.
 fn cluster(version: u32, registry: Registry) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.registry = registry;
         settings.rotation.mode = Mode::Assignment;

@@ -503,7 +503,7 @@ fn disputed_receipts() {
 
 #[test]
 fn complaints_about_a_receipt_count_over_all_terms_until_the_dispute_is_settled() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     submitting(&mut sim);
     must(&mut sim, 0, &finalized(0xaa));
     for operator in 1..4 {
@@ -525,7 +525,7 @@ fn complaints_about_a_receipt_count_over_all_terms_until_the_dispute_is_settled(
 
 #[test]
 fn only_a_finalized_task_is_disputed() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     certified(&mut sim, false);
     for operator in 0..4 {
         must(&mut sim, operator, &no_receipt(1));
@@ -535,7 +535,7 @@ fn only_a_finalized_task_is_disputed() {
 
 #[test]
 fn a_disputed_task_outlives_tasks_that_ended_later() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.retention = 2;
         settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky;
     });

@@ -52,7 +52,7 @@ pub const SCENARIOS_OF_7: [Scenario; 5] = [
 
 /// Operator 0 leads and aggregates, until the last part.
 fn every_command(version: u32) -> Sim {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.publishers = publisher_accounts();
         settings.rotation.mode = Mode::Assignment;
@@ -271,7 +271,7 @@ fn members(sim: &mut Sim) {
 }
 
 fn ecdsa_tasks(version: u32) -> Sim {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.registry = ecdsa_registries()[1];
         settings.rotation.policy = Policy::Sticky;
@@ -395,7 +395,7 @@ fn parking_after_an_upgrade() -> Sim {
 }
 
 fn turns_of_groups(version: u32) -> Sim {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 4;

@@ -74,7 +74,7 @@ fn close(outcome: Outcome) -> Command {
 
 #[test]
 fn every_command() {
-    let sim = Sim::new(Mode::Leadership);
+    let sim = Sim::on_version_2(Mode::Leadership);
     let settings = Settings { ledger_version: 2, ..Settings::new(Address::repeat_byte(9)) };
     let approvals = vec![(NodeId(3), NodeSignature::default())];
     let finalized = Outcome::Finalized { tx: B256::repeat_byte(1), block: block(2) };
@@ -200,7 +200,7 @@ fn settings() {
 /// Returns a state in which no part is empty.
 fn full_state() -> State {
     let publishers = vec![Sim::empty().operators[3].address()];
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.publishers = publishers;
         settings.rotation.order = Order::Plugin;
     });

@@ -12,7 +12,7 @@ use crate::version_5::{attempt, cluster, event, request, task};
 
 /// Operator 0 leads. The operators take turns as aggregator, in order.
 fn rotating() -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = 5;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;
@@ -283,7 +283,7 @@ fn is_prepared(sim: &Sim, batch: &[SignedCommand]) -> bool {
 #[test]
 fn from_version_6_the_off_chain_tasks_of_a_group_take_one_turn() {
     for (version, submits, turns) in [(6, false, [0, 0, 1, 1]), (6, true, [0, 1, 2, 3]), (5, false, [0, 1, 2, 3])] {
-        let mut sim = Sim::with(|settings| {
+        let mut sim = Sim::from_version_2(|settings| {
             settings.ledger_version = version;
             settings.rotation.mode = Mode::Assignment;
             settings.max_open_tasks = 4;

@@ -34,9 +34,8 @@ const ISSUES: [(HealthIssue, HealthIssue); 11] = [
 ];
 
 #[test]
-fn an_issue_maps_to_a_variant_that_the_ledger_version_has() {
+fn an_issue_is_encoded_as_its_name() {
     for (issue, older) in ISSUES {
-        assert_eq!([2, 3, 4].map(|version| issue.on_version(version)), [older, older, issue]);
         assert_eq!(issue.prevents_payment(), older == HealthIssue::NoFunds, "{issue:?}");
         assert_eq!(frame::canonical(&issue), frame::canonical(issue.name()), "{issue:?}");
     }
@@ -45,10 +44,10 @@ fn an_issue_maps_to_a_variant_that_the_ledger_version_has() {
 #[test]
 fn a_newer_issue_is_an_unknown_command_before_version_4() {
     for version in [2, 3, 4] {
-        for (issue, _) in ISSUES {
-            let mut sim = Sim::with(|settings| settings.ledger_version = version);
+        for (issue, older) in ISSUES {
+            let mut sim = Sim::from_version_2(|settings| settings.ledger_version = version);
             let node = sim.operators[1].node;
-            let is_known = issue.on_version(version) == issue;
+            let is_known = version == 4 || issue == older;
             let reply = sim.log_as(1, &Command::Fitness { node, obstacle: Some(issue) });
             assert_eq!(
                 outcome(&reply),
@@ -61,16 +60,9 @@ fn a_newer_issue_is_an_unknown_command_before_version_4() {
 }
 
 #[test]
-fn a_description_names_every_cause_that_the_variant_has_on_the_ledger_version() {
-    for (issue, other_cause) in [(HealthIssue::ChainBehind, "clock"), (HealthIssue::NoFunds, "signer")] {
-        assert_eq!([2, 3, 4].map(|version| issue.describe(version).contains(other_cause)), [true, true, false]);
-    }
-}
-
-#[test]
 fn an_unhealthy_leader_yields_to_the_next_healthy_voter_in_every_rotation_mode() {
     for mode in [Mode::Leadership, Mode::Assignment] {
-        let mut sim = Sim::new(mode);
+        let mut sim = Sim::on_version_2(mode);
         report(&mut sim, 1, 1, Some(HealthIssue::ChainBehind));
         assert_eq!(due(&sim), None, "a follower that is unhealthy changes nothing");
         report(&mut sim, 0, 0, Some(HealthIssue::ChainSilent));
@@ -86,7 +78,7 @@ fn an_unhealthy_leader_yields_to_the_next_healthy_voter_in_every_rotation_mode()
 
 #[test]
 fn leadership_stays_while_nobody_is_healthy_and_moves_to_the_first_that_recovers() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     for operator in [1, 2, 3, 0] {
         report(&mut sim, operator, operator, Some(HealthIssue::ChainSilent));
     }
@@ -98,7 +90,7 @@ fn leadership_stays_while_nobody_is_healthy_and_moves_to_the_first_that_recovers
 
 #[test]
 fn a_task_leaves_an_aggregator_that_is_up_but_unhealthy() {
-    let mut sim = Sim::new(Mode::Assignment);
+    let mut sim = Sim::on_version_2(Mode::Assignment);
     open(&mut sim, false);
     let aggregator = sim.state().tasks[&0].aggregator;
     let at = sim.operators.iter().position(|operator| operator.node == aggregator).unwrap();
@@ -111,7 +103,7 @@ fn a_task_leaves_an_aggregator_that_is_up_but_unhealthy() {
 
 #[test]
 fn aggregator_rotation_skips_unhealthy_members_unless_all_are_unhealthy() {
-    let mut sim = Sim::new(Mode::Assignment);
+    let mut sim = Sim::on_version_2(Mode::Assignment);
     for operator in 0..3 {
         report(&mut sim, operator, operator, Some(HealthIssue::NoFunds));
     }
@@ -132,7 +124,7 @@ fn aggregator_rotation_skips_unhealthy_members_unless_all_are_unhealthy() {
 
 #[test]
 fn marking_another_member_unhealthy_needs_a_majority_of_voters() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let about = sim.operators[1].node;
     report(&mut sim, 2, 1, Some(HealthIssue::Unreachable));
     report(&mut sim, 3, 1, Some(HealthIssue::Unreachable));
@@ -147,7 +139,7 @@ fn marking_another_member_unhealthy_needs_a_majority_of_voters() {
 
 #[test]
 fn what_a_learner_says_about_others_is_refused() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let voters = sim.operators[..3].iter().map(|operator| operator.node).collect();
     sim.append(Payload::Voters(voters));
     let about = |node: NodeId| Command::Fitness { node, obstacle: Some(HealthIssue::Unreachable) };

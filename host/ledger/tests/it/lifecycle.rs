@@ -23,7 +23,7 @@ fn whole_task(sim: &mut Sim, index: u32) -> NodeId {
 
 #[test]
 fn leadership_goes_round_after_each_task() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let mut led = Vec::new();
     for index in 0..8 {
         led.push(whole_task(&mut sim, index));
@@ -39,7 +39,7 @@ fn leadership_goes_round_after_each_task() {
 
 #[test]
 fn a_refused_command_is_refused_again_when_its_reply_was_lost() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let refused = sim.signed(1, &Command::Rotate).encode();
     assert_eq!(outcome(&sim.append(Payload::Command(refused.clone().into()))), "not-leader");
     assert_eq!(outcome(&sim.append(Payload::Command(refused.into()))), "refused-before");
@@ -51,7 +51,7 @@ fn a_refused_command_is_refused_again_when_its_reply_was_lost() {
 /// Each change of stakes gives a new operator set, and ended tasks keep theirs.
 #[test]
 fn tasks_go_on_after_more_changes_of_stakes_than_sets_are_kept() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.retention = 1024;
         settings.rotation.policy = Policy::Sticky;
     });
@@ -70,7 +70,7 @@ fn tasks_go_on_after_more_changes_of_stakes_than_sets_are_kept() {
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_snapshot_stays_below_its_limit_however_large_the_tasks_are() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.retention = 1024;
         settings.max_request_bytes = 256 * 1024;
         settings.rotation.policy = Policy::Sticky;
@@ -92,7 +92,7 @@ fn long_a_snapshot_stays_below_its_limit_however_large_the_tasks_are() {
 
 #[test]
 fn members_that_are_down_or_gone_get_no_turn() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let second = sim.operators[1].node;
     let third = sim.operators[2].node;
     let fourth = sim.operators[3].node;
@@ -111,7 +111,7 @@ fn members_that_are_down_or_gone_get_no_turn() {
 
 #[test]
 fn the_plugins_leader_choice_is_recorded_once_and_verifiable() {
-    let mut sim = Sim::with(|settings| settings.rotation.order = Order::Plugin);
+    let mut sim = Sim::from_version_2(|settings| settings.rotation.order = Order::Plugin);
     whole_task(&mut sim, 0);
     assert_eq!(sim.state().rotation.due, None);
     let seed = sim.state().rotation.undecided.expect("the leader has yet to ask the plugin");
@@ -137,7 +137,7 @@ fn the_plugins_leader_choice_is_recorded_once_and_verifiable() {
 
 #[test]
 fn several_reasons_for_a_leadership_transfer_cause_only_one() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     for _ in 0..3 {
         sim.log_as(0, &Command::Rotate);
         assert_eq!(sim.state().rotation.due, Some(sim.operators[1].node));
@@ -146,7 +146,7 @@ fn several_reasons_for_a_leadership_transfer_cause_only_one() {
 
 #[test]
 fn leadership_moves_after_every_second_task() {
-    let mut sim = Sim::with(|settings| settings.rotation.policy = Policy::Every(2));
+    let mut sim = Sim::from_version_2(|settings| settings.rotation.policy = Policy::Every(2));
     whole_task(&mut sim, 0);
     assert_eq!(sim.state().rotation.due, None);
     whole_task(&mut sim, 1);
@@ -155,7 +155,7 @@ fn leadership_moves_after_every_second_task() {
 
 #[test]
 fn each_task_gets_the_next_aggregator_while_many_are_open() {
-    let mut sim = Sim::new(Mode::Assignment);
+    let mut sim = Sim::on_version_2(Mode::Assignment);
     let mut named = Vec::new();
     for index in 0..8 {
         let create = sim.create(index, false);
@@ -171,7 +171,7 @@ fn each_task_gets_the_next_aggregator_while_many_are_open() {
 
 #[test]
 fn a_sticky_aggregator_changes_only_on_rotate() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.rotation.mode = Mode::Assignment;
         settings.rotation.policy = Policy::Sticky;
         settings.max_open_tasks = 8;
@@ -188,7 +188,7 @@ fn a_sticky_aggregator_changes_only_on_rotate() {
 fn drawn_orders_depend_only_on_the_block_hash() {
     for order in [Order::BlockHash, Order::Stake] {
         let draw = || {
-            let mut sim = Sim::with(|settings| {
+            let mut sim = Sim::from_version_2(|settings| {
                 settings.rotation.mode = Mode::Assignment;
                 settings.rotation.order = order;
                 settings.max_open_tasks = 8;
@@ -205,7 +205,7 @@ fn drawn_orders_depend_only_on_the_block_hash() {
 
 #[test]
 fn ended_tasks_beyond_the_retention_are_evicted_permanently() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.rotation.policy = Policy::Sticky;
         settings.retention = 3;
     });
@@ -224,7 +224,7 @@ fn ended_tasks_beyond_the_retention_are_evicted_permanently() {
 
 #[test]
 fn a_command_counts_once_and_only_for_its_cluster_and_epoch() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let signed = sim.signed(0, &Command::Down { node: sim.operators[1].node });
     assert_eq!(outcome(&sim.append(Payload::Command(signed.encode().into()))), "accepted");
     sim.log_as(0, &Command::Up { node: sim.operators[1].node });
@@ -257,7 +257,7 @@ fn a_command_counts_once_and_only_for_its_cluster_and_epoch() {
 
 #[test]
 fn a_command_that_cannot_be_decoded_is_refused_and_changes_nothing() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     for bytes in [&[2, 0, 0, 0, 0][..], &[1], &[]] {
         assert_eq!(outcome(&sim.append(Payload::Command(bytes.to_vec().into()))), "malformed");
     }
@@ -275,7 +275,7 @@ fn a_command_that_cannot_be_decoded_is_refused_and_changes_nothing() {
 
 #[test]
 fn only_a_digest_of_more_than_half_the_voters_halts_the_machine() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     while sim.state().checkpoint.0 == 0 {
         sim.append(Payload::Blank);
     }
@@ -295,7 +295,7 @@ fn only_a_digest_of_more_than_half_the_voters_halts_the_machine() {
 
 #[test]
 fn complaints_of_a_majority_start_a_leadership_transfer() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let complaint =
         Command::Complaint { term: sim.term, kind: ComplaintKind::Withholding, task: None, evidence: "silence".into() };
     for operator in [1, 1, 2] {
@@ -312,7 +312,7 @@ fn complaints_of_a_majority_start_a_leadership_transfer() {
 
 #[test]
 fn one_member_cannot_push_out_the_complaints_of_others() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let complaint = |term, kind| Command::Complaint { term, kind, task: None, evidence: "?".into() };
     while sim.term < 100 {
         sim.elect(0);
@@ -327,7 +327,7 @@ fn one_member_cannot_push_out_the_complaints_of_others() {
 
 #[test]
 fn a_task_with_forged_stakes_fails_when_a_majority_reads_different_ones() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     whole_task(&mut sim, 0);
     let complaint = Command::Complaint {
         term: sim.term,
@@ -345,7 +345,7 @@ fn a_task_with_forged_stakes_fails_when_a_majority_reads_different_ones() {
 
 #[test]
 fn an_event_whose_task_had_invented_stakes_makes_a_right_one() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let event = TriggerId::Event { chain_id: 31_337, block_hash: B256::ZERO, tx: B256::ZERO, log_index: 0 };
     let create = with(sim.create(5, true), |create| create.trigger = event.clone());
     must(&mut sim, 0, &create);
@@ -369,7 +369,7 @@ fn an_event_whose_task_had_invented_stakes_makes_a_right_one() {
 
 #[test]
 fn a_timer_fires_in_slots_that_a_leader_used_up_before_they_began() {
-    let mut sim = Sim::with(|settings| settings.rotation.policy = Policy::Sticky);
+    let mut sim = Sim::from_version_2(|settings| settings.rotation.policy = Policy::Sticky);
     let slot = |start| TriggerId::Timer { name: "hourly".into(), start };
     for (index, start) in [(0, 1_000), (1, 2_000)] {
         let create = with(sim.create(index, false), |create| create.trigger = slot(start));
@@ -389,7 +389,7 @@ fn approved_settings_of_an_unknown_version_halt_the_machine() {
         |settings| settings.ledger_version = LEDGER_VERSIONS.end() + 1,
     ];
     for change in changes {
-        let mut sim = Sim::new(Mode::Leadership);
+        let mut sim = Sim::on_version_2(Mode::Leadership);
         let mut settings = sim.state().settings.clone().unwrap();
         change(&mut settings);
         let approvals = sim.approvals(Claim::Settings { revision: 1, digest: settings.digest() });
@@ -415,7 +415,7 @@ fn approved_settings_of_an_unknown_version_halt_the_machine() {
 
 #[test]
 fn version_3_allows_registry_changes_and_forbids_downgrades() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let mut replace = |change: fn(&mut Settings)| {
         let mut settings = sim.state().settings.clone().unwrap();
         let revision = sim.state().settings_revision + 1;
@@ -433,7 +433,7 @@ fn version_3_allows_registry_changes_and_forbids_downgrades() {
 
 #[test]
 fn ended_tasks_are_evicted_when_the_stakes_keep_changing() {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;
         settings.retention = 1_024;

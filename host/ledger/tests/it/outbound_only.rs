@@ -11,7 +11,7 @@ use eigenshift_types::{Address, NodeId, SignedJoin};
 use crate::table::{must, open};
 
 fn on(version: u32) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;

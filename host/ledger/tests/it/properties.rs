@@ -148,7 +148,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
     ) {
         let mode = if leadership { Mode::Leadership } else { Mode::Assignment };
-        let mut sim = Sim::new(mode);
+        let mut sim = Sim::on_version_2(mode);
         let mut seen = Seen::default();
         for (author, step) in steps {
             play(&mut sim, author, step);

@@ -14,7 +14,7 @@ const NEW: B256 = B256::repeat_byte(0xb1);
 /// A cluster whose publishers are the accounts of operators 1 to 3.
 fn cluster(version: u32) -> Sim {
     let publishers = Sim::empty().operators[1..4].iter().map(|operator| operator.address()).collect();
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.publishers = publishers;
     })

@@ -12,7 +12,7 @@ use crate::table::must;
 
 /// Operator 0 leads, and aggregates each task. Questions have a deadline, and 16 may wait.
 fn cluster() -> Sim {
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.ledger_version = 4;
         settings.rotation.mode = Mode::Assignment;
         settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky;

@@ -31,7 +31,8 @@ fn approved(sim: &Sim, command: Command) -> Command {
 
 /// A task of the first block whose result transaction `0xaa` has submitted.
 fn answered() -> Sim {
-    let mut sim = Sim::with(|settings| settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky);
+    let mut sim =
+        Sim::from_version_2(|settings| settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky);
     let command = create(&sim, FIRST);
     must(&mut sim, 0, &command);
     let command = sim.certify(0, "k", &[0, 1, 2], 1);
@@ -74,7 +75,7 @@ fn only_another_block_of_the_event_begins_a_task_again() {
     let moved = create(&sim, SECOND);
     assert_eq!(outcome(&sim.log_as(1, &moved)), "not-leader");
 
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let request = sim.create(0, true);
     must(&mut sim, 0, &request);
     let event = create(&sim, FIRST);
@@ -83,7 +84,7 @@ fn only_another_block_of_the_event_begins_a_task_again() {
 
 #[test]
 fn a_moved_task_needs_no_extra_capacity() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let command = create(&sim, FIRST);
     must(&mut sim, 0, &command);
     let moved = create(&sim, SECOND);
@@ -113,7 +114,7 @@ fn the_index_of_a_source_chains_event_goes_to_no_other_event() {
         (0, source, "index-used"),
         (0, 1, "accepted"),
     ] {
-        let mut sim = Sim::with(|settings| {
+        let mut sim = Sim::from_version_2(|settings| {
             settings.ledger_version = 4;
             settings.rotation.mode = Mode::Assignment;
         });
@@ -126,7 +127,7 @@ fn the_index_of_a_source_chains_event_goes_to_no_other_event() {
 #[test]
 fn a_task_of_an_event_is_replaced_only_with_majority_approval() {
     for is_answered in [false, true] {
-        let mut sim = Sim::with(|settings| {
+        let mut sim = Sim::from_version_2(|settings| {
             settings.ledger_version = 4;
             settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky;
         });

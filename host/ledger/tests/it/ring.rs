@@ -33,7 +33,7 @@ fn reference_ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMembe
 
 #[test]
 fn the_ring_equals_that_of_earlier_releases_even_if_accounts_repeat() {
-    let sim = Sim::new(Mode::Assignment);
+    let sim = Sim::on_version_2(Mode::Assignment);
     let template = sim.state().members.values().next().unwrap().clone();
     let members = vec((0..16_u8, any::<[bool; 3]>()), 0..24);
     let records = vec((any::<u8>(), 0..16_u8, any::<u64>()), 0..24);

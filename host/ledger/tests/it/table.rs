@@ -11,7 +11,7 @@ pub type Case = (&'static str, fn(&mut Sim) -> (usize, Command), &'static str);
 
 pub fn run(mode: Mode, cases: &[Case]) {
     for (name, prepare, expected) in cases {
-        let mut sim = Sim::new(mode);
+        let mut sim = Sim::on_version_2(mode);
         let (operator, command) = prepare(&mut sim);
         let before = sim.machine.snapshot();
         let reply = sim.log_as(operator, &command);

@@ -181,7 +181,7 @@ proptest! {
         leadership in any::<bool>(),
         attacks in proptest::collection::vec(attack(), 1..200),
     ) {
-        let mut sim = Sim::new(if leadership { Mode::Leadership } else { Mode::Assignment });
+        let mut sim = Sim::on_version_2(if leadership { Mode::Leadership } else { Mode::Assignment });
         for attack in attacks {
             if let Attack::Bytes(bytes) = attack {
                 sim.append(Payload::Command(bytes.into()));

@@ -13,7 +13,7 @@ const TODAY: u64 = 20_000 * DAY_MS;
 
 /// Tasks stay open, because ending one needs a certificate or approvals, which are slow to check.
 fn on(version: u32) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 2048;

@@ -69,7 +69,7 @@ fn settings_out_of_range_are_refused() {
 
 #[test]
 fn golden_log_entry_and_snapshot() {
-    let mut sim = Sim::new(Mode::Leadership);
+    let mut sim = Sim::on_version_2(Mode::Leadership);
     let entry = sim.signed(0, &Command::Rotate).encode();
     assert_eq!(hex::encode(keccak256(&entry)), "ac74375f334de2a15536ef9eb79acf362aee604b2bbae25e99823be51c75135c");
     assert_eq!(
@@ -80,7 +80,7 @@ fn golden_log_entry_and_snapshot() {
 
 #[test]
 fn a_damaged_snapshot_is_refused() {
-    let sim = Sim::new(Mode::Leadership);
+    let sim = Sim::on_version_2(Mode::Leadership);
     let bytes = sim.machine.snapshot();
     State::restore(&bytes).unwrap();
     for at in [0, 3, 5, bytes.len() / 2, bytes.len() - 1] {

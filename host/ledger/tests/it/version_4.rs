@@ -11,7 +11,7 @@ use crate::table::{certified, close, failed, finalized, must, open, submitting};
 
 /// Operator 0 leads, and aggregates the first task.
 fn on(version: u32) -> Sim {
-    Sim::with(|settings| {
+    Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;

@@ -19,7 +19,7 @@ pub const PAST_BLOCK_10: QueueChange = QueueChange::Advance(Position::start_of(1
 /// Operator 0 leads and aggregates. 8 tasks are retained, 256 events and 16 requests may wait, and 128 be declined.
 pub fn cluster(version: u32) -> Sim {
     let publishers = vec![Sim::empty().operators[3].address()];
-    let mut sim = Sim::with(|settings| {
+    let mut sim = Sim::from_version_2(|settings| {
         settings.ledger_version = version;
         settings.publishers = publishers;
         settings.rotation.mode = Mode::Assignment;
@@ -206,7 +206,7 @@ fn a_verdict_that_was_approved_before_the_upgrade_closes_nothing_after_it() {
 #[test]
 fn older_versions_do_not_know_the_new_commands() {
     for version in 2..=4 {
-        let mut sim = Sim::with(|settings| settings.ledger_version = version);
+        let mut sim = Sim::from_version_2(|settings| settings.ledger_version = version);
         let changes = [
             decline(0, 0),
             QueueChange::Floor(Position::default()),

@@ -157,8 +157,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         self
     }
 
-    /// Lets `on_task_request` and `observe` take this long, clamped to between 10 seconds and 15 minutes. More than 10
-    /// seconds needs ledger version 5. Call it once, before the node starts, with the same time on all nodes.
+    /// Lets `on_task_request` and `observe` take this long, clamped to between 10 seconds and 15 minutes.
+    /// Call it once, before the node starts, with the same time on all nodes.
     #[must_use]
     pub fn with_call_time(self, time: Duration) -> Self {
         self.bridge.call_time.get_or_init(|| time.clamp(DEFAULT_CALL_TIME, MAX_CALL_TIME));
@@ -172,13 +172,6 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
     #[must_use]
     pub fn with_urls(self, raft_url: impl Into<String>, http_url: impl Into<String>) -> Self {
         Self { raft_url: Some(raft_url.into()), http_url: Some(http_url.into()), ..self }
-    }
-
-    /// The previous name of [`Self::with_observe_callbacks`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn observing<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
-        self.with_observe_callbacks(callbacks)
     }
 
     /// Starts the node. If `should_bootstrap_cluster` is true, the node bootstraps the cluster; exactly one node may do that. If it is

@@ -167,10 +167,9 @@ async fn a_task_with_forged_stakes_gets_no_response_and_the_leader_is_accused() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_frees_timer_slots_used_up_by_a_byzantine_leader() {
-    // From ledger version 4 on, the voters reject the task, which frees the slot, too.
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
-        (settings.ledger_version, settings.expiry) = (3, Expiry::Ms(2_000));
+        settings.expiry = Expiry::Ms(2_000);
     };
     let cluster = Cluster::start(Plan { settings, ..Plan::of(3) }).await;
     let index = cluster.request("first", *b"x").await;
@@ -219,33 +218,6 @@ async fn no_bundle_becomes_active_by_invented_stakes() {
 
     approve(&cluster, (leader + 1) % 3, &second).await;
     wait_active(&cluster, second.digest()).await;
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_ends_when_none_of_64_transactions_is_mined() {
-    let plan = Plan {
-        // On version 4, the voters would find that another aggregator can still finish the task.
-        settings: |settings| {
-            keep_leader(settings);
-            settings.ledger_version = 3;
-        },
-        submits: true,
-        timeouts: |timeouts| timeouts.retry_most = Duration::from_millis(200),
-        ..Plan::of(3)
-    };
-    let cluster = Cluster::start(plan).await;
-    let leader = cluster.leader().await;
-    cluster.operators.iter().for_each(|operator| operator.sight.hide_all());
-    let index = cluster.request("task", vec![1]).await;
-    wait(cluster.handle(leader), "a transaction", |state| state.tasks[&index].intents.first().cloned()).await;
-    let mut number = 0_u64;
-    while cluster.handle(leader).read(|state| state.tasks[&index].intents.len() < 64 && state.tasks[&index].is_live()) {
-        number += 1;
-        // The aggregator may record an intent of its own at the same time.
-        let _ = cluster.handle(leader).report_submitted(index, B256::left_padding_from(&number.to_be_bytes())).await;
-    }
-    assert!(matches!(cluster.ended(index).await.1, Outcome::Failed { .. }));
     cluster.end().await;
 }
 

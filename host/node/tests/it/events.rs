@@ -80,10 +80,6 @@ async fn a_new_cluster_also_reads_the_recent_blocks_after_the_last_event() {
     }
 }
 
-fn on_version_3() -> Plan {
-    Plan { settings: |settings| settings.ledger_version = 3, ..Plan::of(1) }
-}
-
 /// The transactions of the events that the logic was asked about, once for each question.
 fn asked(probe: &Probe) -> Vec<B256> {
     let tx = |trigger| if let Trigger::Event(event) = trigger { Some(event.tx) } else { None };
@@ -159,24 +155,6 @@ async fn the_events_of_a_block_share_log_entries_and_a_slow_or_invalid_one_holds
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_on_version_3_more_events_than_the_ledger_remembers_get_one_task_each() {
-    let settings = |settings: &mut Settings| (settings.ledger_version, settings.retention) = (3, 2);
-    let (Alone { cluster, probe, .. }, [contract, _]) = listening(Plan { settings, ..Plan::of(1) }).await;
-    let count = cluster.handle(0).read(State::max_triggers) + 8;
-    let txs = emit(&cluster, &vec![contract; count]).await;
-    for tx in txs.iter().step_by(32).chain(txs.last()) {
-        until("the event is read", || asked(&probe).contains(tx)).await;
-    }
-    // Each read repeats the blocks with these events.
-    cluster.blocks(10).await;
-    let created =
-        wait(cluster.handle(0), "the last task", |state| Some(state.next_index as usize).filter(|next| *next >= count));
-    assert_eq!(created.await, count);
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_event_is_declined_with_the_plugins_reason_and_an_ignored_one_is_counted() {
     // With the default expiry, the cluster has a deadline.
     let settings = |settings: &mut Settings| settings.expiry = Settings::new(settings.registry).expiry;
@@ -196,9 +174,8 @@ async fn a_refused_event_is_declined_with_the_plugins_reason_and_an_ignored_one_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_version_4_the_logic_is_asked_once_about_an_event_that_it_ignores_or_refuses() {
-    let plan = Plan { settings: |settings| settings.ledger_version = 4, ..Plan::of(1) };
-    let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(plan).await;
+async fn an_ignored_event_is_asked_about_once_and_a_refused_one_is_dropped_once() {
+    let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(Plan::of(1)).await;
     probe.on_triggers(move |trigger| match trigger {
         Trigger::Event(event) if event.address == ignored => Some(Ok(TriggerPlan::Ignore("not ours".to_owned()))),
         _ => Some(Err(CallError::InvalidTrigger("as the test asked".to_owned()))),
@@ -208,68 +185,7 @@ async fn on_version_4_the_logic_is_asked_once_about_an_event_that_it_ignores_or_
     until("both are read", || dropped() > 0).await;
     // Each read repeats the blocks with these events.
     cluster.blocks(10).await;
-    assert_eq!((asked(&probe), dropped()), (txs, 1));
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_version_3_no_later_event_is_tried_while_64_wait() {
-    let (Alone { cluster, probe, .. }, [contract, _]) = listening(on_version_3()).await;
-    probe.on_triggers(|_| Some(Err(CallError::RetryAfter(Duration::from_secs(60)))));
-    let mut txs = emit(&cluster, &[contract; 33]).await;
-    until("the first ones wait", || asked(&probe).len() >= 33).await;
-    txs.extend(emit(&cluster, &[contract; 33]).await);
-    until("64 wait", || asked(&probe).len() >= 64).await;
-    cluster.blocks(10).await;
-    assert_eq!(asked(&probe).into_iter().collect::<BTreeSet<_>>(), txs[..64].iter().copied().collect());
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn version_3_drops_an_event_only_after_30_minutes_and_outside_the_rescan_range() {
-    let plan = Plan { block: Duration::from_secs(1), ..on_version_3() };
-    let (Alone { cluster, probe, clock }, [contract, _]) = listening(plan).await;
-    probe.on_triggers(|_| Some(Err(CallError::RetryAfter(Duration::ZERO))));
-    let dropped = || cluster.handle(0).counters().get("event-dropped", "plugin-retry-after");
-    let tried_again = async |tx| {
-        let tries = || asked(&probe).iter().filter(|asked| **asked == tx).count();
-        let before = tries();
-        until("the event is tried again", || tries() >= before + 3).await;
-    };
-    let old = emit(&cluster, &[contract]).await[0];
-    tried_again(old).await;
-    clock.skip(Duration::from_secs(1800));
-    tried_again(old).await;
-    let new = emit(&cluster, &[contract]).await[0];
-    tried_again(new).await;
-    assert_eq!(dropped(), 0);
-    mine(&cluster, 70).await;
-    tried_again(new).await;
-    assert_eq!(dropped(), 1);
-    clock.skip(Duration::from_secs(1800));
-    until("the second one is dropped", || dropped() == 2).await;
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_signatures_for_a_task_do_not_count_when_it_restarts_with_another_request() {
-    // One signature is enough, and the aggregator waits for the second one.
-    let settings = |settings: &mut Settings| {
-        (settings.quorums.thresholds, settings.allow_minority_thresholds, settings.window_ms) =
-            (vec![50], true, 50_000);
-        // Later versions refuse this restart.
-        settings.ledger_version = 3;
-    };
-    let (Alone { cluster, .. }, [contract, _]) = listening(Plan { settings, ..Plan::of(2) }).await;
-    emit(&cluster, &[contract]).await;
-    let handle = cluster.handle(0);
-    until("the response is counted", || handle.counters().get("response", "counted") > 0).await;
-    let (mut trigger, mut spec) = handle.read(|state| (state.tasks[&0].trigger.clone(), state.tasks[&0].spec.clone()));
-    let TriggerId::Event { block_hash, .. } = &mut trigger else { panic!("{trigger:?}") };
-    (*block_hash, spec.reference_block.hash, spec.request) = (B256::ZERO, B256::ZERO, Bytes::new());
-    handle.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.unwrap();
-    cluster.blocks(10).await;
-    handle.read(|state| assert!(state.tasks[&0].certificates.is_empty()));
+    assert_eq!((asked(&probe).iter().filter(|tx| **tx == txs[0]).count(), dropped()), (1, 1));
     cluster.end().await;
 }
 

@@ -403,10 +403,10 @@ const FLOODER: [u8; 26] = [
 #[ignore = "takes minutes: `cargo xtask test extra-long`"]
 async fn extra_long_65_000_open_questions_get_few_groups_and_bounded_replies() {
     const QUESTIONS: usize = 65_000;
-    // On version 5, most of them stay on chain.
+    // With this retention, most of them stay on chain.
     let settings = |settings: &mut Settings| {
         (plan().settings)(settings);
-        settings.ledger_version = 5;
+        settings.retention = 256;
     };
     let asked =
         Asked::with_contract(&FLOODER, Plan { running: 1, enrolled: 1, settings, ..plan() }, b"", |_, _| {}).await;

@@ -42,14 +42,9 @@ fn concurrent(operators: usize) -> Plan {
     }
 }
 
-/// Sends valid requests and an oversized one at once, and checks each result. Returns how many log entries created tasks.
-async fn run_burst(ledger_version: u32) -> usize {
-    let mut cluster = Cluster::prepare(&concurrent(2)).await;
-    cluster.settings.ledger_version = ledger_version;
-    for number in 0..2 {
-        cluster.run(number, cluster.native(number)).await;
-    }
-    cluster.wait_voters(2).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_requests_share_log_entries_and_an_invalid_one_fails_alone() {
+    let cluster = Cluster::start(concurrent(2)).await;
     let leader = cluster.handle(cluster.leader().await);
 
     // Each key is also its request's payload.
@@ -74,17 +69,7 @@ async fn run_burst(ledger_version: u32) -> usize {
     }
     assert_eq!(leader.read(|state| state.tasks.len()), VALID_REQUESTS);
     cluster.end().await;
-    entries.len()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_requests_share_log_entries_and_an_invalid_one_fails_alone() {
-    assert!(run_burst(5).await < VALID_REQUESTS, "no tasks share a log entry");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_version_4_concurrent_requests_share_no_log_entry() {
-    assert_eq!(run_burst(4).await, VALID_REQUESTS);
+    assert!(entries.len() < VALID_REQUESTS, "no tasks share a log entry");
 }
 
 /// Sends a group of responses as operator 1. Returns `counted`, `parked` or the refusal's code for each.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_chain::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
 use eigenshift_ledger::Command;
+use eigenshift_ledger::command::{Claim, EndTask};
 use eigenshift_testing::cluster::{Cluster, Plan, until};
 use eigenshift_types::{Address, B256, Bytes, EventLog, Outcome, U256};
 use parking_lot::Mutex;
@@ -112,8 +113,6 @@ impl Chain for Congested {
 /// Starts one node that never raises the fee of a task's transaction.
 async fn start(has_foreign: bool) -> (Cluster, Arc<Congested>) {
     let plan = Plan {
-        // On this version, the aggregator can end a task without approvals.
-        settings: |settings| settings.ledger_version = 3,
         timeouts: |timeouts| {
             timeouts.stuck_after = Duration::from_secs(600);
             timeouts.retry_most = Duration::from_millis(200);
@@ -160,7 +159,13 @@ async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_lat
     let task = cluster.request("abandoned", []).await;
     until("a pending transaction", || !congested.pending.lock().is_empty()).await;
     let outcome = Outcome::Failed { reason: "nobody follows its transaction".to_owned() };
-    cluster.handle(0).propose(&Command::Close { task, outcome, at: None }).await.unwrap();
+    let handle = cluster.handle(0);
+    let identity = handle.identity();
+    let key = eigenshift_node::identity::node_key(&cluster.env, &cluster.operators[0].directory).unwrap();
+    let id = handle.read(|state| state.tasks[&task].id());
+    let approvals = vec![(identity.node, key.sign(&Claim::Unanswered(id).approval(identity.cluster, identity.epoch)))];
+    let end = EndTask { task, created_at: id.1, outcome, at: None, approvals };
+    handle.propose(&Command::EndTask(Box::new(end))).await.unwrap();
 
     let later = cluster.request("later", []).await;
     assert!(matches!(cluster.ended(later).await.1, Outcome::Finalized { .. }));

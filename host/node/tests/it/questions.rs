@@ -124,14 +124,6 @@ async fn the_preview_of_an_unlock_obeys_the_delay_that_the_plugin_has_requested(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_version_4_an_unlock_names_the_upgrade() {
-    let plan = Plan { settings: |settings| settings.ledger_version = 4, admin: true, ..Plan::of(1) };
-    let cluster = Cluster::start(plan).await;
-    assert_unlock_refused(&cluster, json!("lost-guard"), "eigenshift cluster upgrade").await;
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_loaded_bundle_has_filters() {
     let (Alone { cluster, .. }, contracts) = listening(Plan::of(1)).await;
     let get = async |bundle: String| {

@@ -243,7 +243,6 @@ async fn a_version_becomes_active_while_one_of_four_nodes_is_down() {
             (two_of_three().settings)(settings);
             // Three of four have 75 %: enough to certify, but less than the threshold plus ten points.
             settings.quorums.thresholds = vec![67];
-            settings.ledger_version = 4;
         },
         failover: true,
         ..Plan::of(4)
@@ -311,31 +310,5 @@ async fn a_version_above_max_time_waits_until_the_operator_raises_it() {
     cluster.node(0).configured_by(uncapped);
     assert_eq!(approve(&cluster, 0, &slow).await.status, 200);
     wait_active(&cluster, slow.digest()).await;
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_ledger_version_4_a_slow_version_neither_bootstraps_nor_takes_over() {
-    let plan = Plan {
-        settings: |settings| {
-            settings.ledger_version = 4;
-            settings.publishers = vec![publisher().address()];
-        },
-        ..Plan::of(1)
-    };
-    let mut cluster = Cluster::prepare(&plan).await;
-    let plugin = |bundle: Bundle| {
-        let provided = TenantOptions::default();
-        Logic::Plugin(Box::new(PluginOptions { bundle, grants: Grants::all(), approval: Approval::Unneeded, provided }))
-    };
-    let slow = slow_version();
-    let refused = cluster.try_run(0, plugin(slow.clone())).await.map(drop).unwrap_err();
-    assert!(refused.to_string().contains("remove ledger-version"), "{refused}");
-
-    cluster.run(0, plugin(version(0, 0))).await;
-    cluster.wait_voters(1).await;
-    deploy(&cluster, 0, &slow).await;
-    until_waiting(&cluster, 0, &slow, "eigenshift cluster upgrade").await;
-    assert_ne!(cluster.handle(0).read(|state| state.bundle), slow.digest());
     cluster.end().await;
 }

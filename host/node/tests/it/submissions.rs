@@ -253,7 +253,7 @@ async fn an_approval_of_a_failure_does_not_end_a_task_as_answered() {
     let key = eigenshift_node::identity::node_key(&cluster.env, &cluster.operators[0].directory).unwrap();
     for (claim, is_accepted) in [(Claim::Unanswered(id), false), (Claim::Answered(id), true)] {
         let mut command = handle.read(|state| Command::ending(state, id, Outcome::answered_elsewhere(), None));
-        let Command::EndTask(end) = &mut command else { panic!("expected ledger version 4") };
+        let Command::EndTask(end) = &mut command else { panic!("{command:?}") };
         end.approvals = vec![(identity.node, key.sign(&claim.approval(identity.cluster, identity.epoch)))];
         assert_eq!(handle.propose(&command).await.is_ok(), is_accepted, "{claim:?}");
     }

@@ -16,7 +16,7 @@ pub struct BatchTable {
     #[serde(with = "Number::<2, 64>")]
     pub size: u32,
     /// How long a certified answer waits for the answers of any block: 0 to 5 minutes, and never beyond half of its task's lifetime.
-    /// Without this key, it waits only for those of its own block, for at most 500 ms; nodes of release 0.5 then wait 10 s.
+    /// Without this key, it waits only for those of its own block, for at most 500 ms.
     #[serde(with = "Period::<0, 300_000>")]
     pub wait: Option<Duration>,
 }
@@ -28,7 +28,7 @@ impl Default for BatchTable {
 }
 
 impl BatchTable {
-    /// Without `wait`, the settings have the wait of release 0.5, which members must still grant an aggregator.
+    /// Without `wait`, the settings have the default wait, which members must grant an aggregator.
     #[must_use]
     pub fn settings(self) -> BatchSettings {
         BatchSettings { size: self.size, wait: self.wait.unwrap_or(BatchSettings::default().wait) }

@@ -126,7 +126,7 @@ pub struct Limits {
     #[serde(with = "Number::<1, 64>")]
     pub keys_per_task: u32,
     /// How long `on-task-request` and `observe` may take, including their requests: 10 s to 15 minutes. All other
-    /// functions have 10 s. More than 10 s needs ledger version 5. Nodes of release 0.3 refuse this key.
+    /// functions have 10 s.
     #[serde(with = "Period::<DEFAULT_CALL_MS, MAX_CALL_MS>")]
     #[cfg_attr(feature = "schema", schemars(extend("default" = "10s")))]
     pub time: Duration,
@@ -165,10 +165,9 @@ pub struct Http {
     #[serde(with = "Number::<1, 64>")]
     pub requests_per_call: u32,
     /// Whether the host asks servers for gzip and decompresses their responses. `response-bytes` then limits the decompressed body.
-    /// Nodes of release 0.2 refuse this key.
     pub gzip: bool,
     /// Maximum number of redirects that the host follows for one request. With 0, the plugin gets the redirect itself. Each redirect
-    /// must match `allow`, and counts towards `requests-per-call` and `timeout`. Nodes of release 0.2 refuse this key.
+    /// must match `allow`, and counts towards `requests-per-call` and `timeout`.
     #[serde(with = "Number::<0, 10>")]
     pub redirects: u32,
 }
@@ -429,8 +428,8 @@ pub struct Manifest {
     #[serde(default, with = "One::<Line<128>>")]
     pub publisher: Option<String>,
     /// Who assigns task indexes. With `cluster`, the plugin returns none. With `contract`, its indexes must be below
-    /// 2^31, and on ledger version 5 the cluster numbers all other tasks from there. Without this key, nodes infer it
-    /// from the plugin's tasks. Nodes of release 0.3 refuse this key.
+    /// 2^31, and the cluster numbers all other tasks from there. Without this key, nodes infer it
+    /// from the plugin's tasks.
     #[serde(default, deserialize_with = "numbering")]
     #[cfg_attr(feature = "schema", schemars(with = "NumberingName", extend("default" = null)))]
     pub numbering: Option<Numbering>,
@@ -439,22 +438,22 @@ pub struct Manifest {
     #[serde(default, rename = "first-index", with = "Number::<0, 2_147_483_647>")]
     pub first_index: TaskIndex,
     /// Whether the cluster may roll this version back automatically. Set it to false if the earlier versions are
-    /// faulty: once it is active, operators sign nothing new under them. Nodes of release 0.3 refuse this key.
+    /// faulty: once it is active, operators sign nothing new under them.
     #[serde(default = "default_rollback")]
     pub rollback: bool,
     /// Whether operators compare the results of `respond` first, and sign only one that the threshold's stake has reported.
     /// A response may then have 4,096 bytes. Only for plugins of `AvsBase`. It is the default for those that use `http` or
-    /// `keyvalue`, unless their SDK is older than release 0.5. Nodes of release 0.4 refuse this key, and plugins that agree.
+    /// `keyvalue`.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "bool", extend("default" = null)))]
     pub agree: Option<bool>,
     /// Whether the plugin gets the errors of the operator's endpoint, storage and HTTP policy, so that it can fall back.
-    /// By default, the node discards such a call and retries it, except in `observe`. Nodes of release 0.4 refuse this key.
+    /// By default, the node discards such a call and retries it, except in `observe`.
     #[serde(default, rename = "handles-node-errors")]
     pub handles_node_errors: bool,
     /// The gas limit of each contract call that the plugin makes, on every chain. Operators need an endpoint that grants this much, and
     /// some clients grant no more than 16 million. If the key is missing, `plugin build` adds it with that value. Needs `chain` or `chains`
-    /// in `imports`. Nodes of release 0.5 refuse this key.
+    /// in `imports`.
     #[serde(default = "default_call_gas", rename = "call-gas", with = "Number::<1_000_000, MAX_CALL_GAS>")]
     pub call_gas: u64,
     #[serde(default)]
@@ -467,7 +466,6 @@ pub struct Manifest {
     #[serde(default)]
     pub keyvalue: Keyvalue,
     /// The map that operators share, and whose Merkle root the service manager keeps. Needs `state` in `imports`, and the export `fold`.
-    /// Nodes of release 0.4 refuse this table.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "StateTable", extend("default" = null)))]
     pub state: Option<StateTable>,
@@ -479,7 +477,7 @@ pub struct Manifest {
     #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, ConfigTable>", extend("maxProperties" = 64)))]
     pub config: BTreeMap<String, ConfigKey>,
     /// Source chains: other chains that the plugin reads, or whose events create tasks. Needs `chains` in `imports`. Every operator
-    /// needs an endpoint for each of them. Nodes of release 0.2 refuse this table.
+    /// needs an endpoint for each of them.
     #[serde(default, rename = "chain", deserialize_with = "chains::deserialize")]
     #[cfg_attr(feature = "schema", schemars(length(max = 8)))]
     pub chains: Vec<SourceChain>,
@@ -489,7 +487,7 @@ pub struct Manifest {
     #[cfg_attr(feature = "schema", schemars(with = "Vec<triggers::TriggerTable>", length(max = 16)))]
     pub triggers: Vec<Trigger>,
     /// Limits the events that `[[trigger]]` or `event-filters` select to a range of blocks. Without bounds, a new
-    /// version also gets earlier events whose deadline has not passed. Nodes of release 0.3 refuse this table.
+    /// version also gets earlier events whose deadline has not passed.
     #[serde(default, rename = "subscription", deserialize_with = "subscriptions::deserialize")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<subscriptions::SubscriptionTable>", length(max = 16)))]
     pub subscriptions: Vec<Subscription>,
@@ -513,12 +511,12 @@ pub struct Manifest {
     #[cfg_attr(feature = "schema", schemars(with = "ObserveTable", extend("default" = null)))]
     pub observe: Option<ObserveSettings>,
     /// Lets many answers share one transaction and one signature check. The service manager must inherit `Batches.sol`. The table may be
-    /// empty. Nodes of release 0.2 refuse it.
+    /// empty.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "BatchTable", extend("default" = null)))]
     pub batch: Option<BatchTable>,
     /// Lets applications request tasks through the operators' application listeners. Every operator works for these tasks, and pays for
-    /// their transactions. The table may be empty. Nodes of release 0.2 refuse it.
+    /// their transactions. The table may be empty.
     #[serde(default, deserialize_with = "applications")]
     #[cfg_attr(feature = "schema", schemars(with = "ApplicationsTable", extend("default" = null)))]
     pub applications: Option<ApplicationSettings>,

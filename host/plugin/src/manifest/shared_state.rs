@@ -26,10 +26,10 @@ pub struct StateTable {
     #[serde(with = "Number::<1, 100_000>")]
     pub blocks_per_step: u64,
     /// Whether steps end only between transactions, so that no root describes half of one. A step may then have more events than
-    /// `events-per-step`, and call `step` several times. Nodes of release 0.5 refuse this key.
+    /// `events-per-step`, and call `step` several times.
     pub whole_transactions: bool,
     /// Whether `step` may read the headers of its events' blocks, for their timestamps. It costs each operator one request for each
-    /// block with events. Nodes of release 0.5 refuse this key.
+    /// block with events.
     pub timestamps: bool,
     /// The events that `step` gets. A new version's filters apply from the contract's checkpoint on.
     #[serde(deserialize_with = "entries::<16, _, _>")]
@@ -65,11 +65,10 @@ impl Default for StateTable {
 #[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub struct StateEvents {
     /// The contract that emits the events: `service-manager`, an address on the AVS's chain, or `any` for all contracts, such as a factory's.
-    /// `any` needs `signatures` or `topics`, at most 16 in all such filters together. Nodes of release 0.5 refuse it.
+    /// `any` needs `signatures` or `topics`, at most 16 in all such filters together.
     #[serde(with = "One::<Receiver>")]
     pub address: Receiver,
     /// The events, with the types of their fields: `Transfer(address,address,uint256)`. Operators see them when they approve the plugin.
-    /// Nodes of release 0.5 refuse this key.
     #[serde(default, with = "List::<EventSignature, 64>")]
     pub signatures: Vec<EventSignature>,
     /// Further events, by their first topics. Without this key and `signatures`, all events of the contract.

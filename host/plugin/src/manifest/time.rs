@@ -7,7 +7,7 @@ use eigenshift_types::logic::DEFAULT_CALL_TIME;
 
 use super::Manifest;
 
-/// Highest `http.timeout` that release 0.3 accepts.
+/// Highest `http.timeout` of a bundle without long calls.
 const MAX_ORDINARY_HTTP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Manifest {
@@ -42,8 +42,7 @@ impl Manifest {
         }
     }
 
-    /// Returns a key whose value is valid only in a slow bundle. Other bundles may run beside nodes of release 0.3, so
-    /// they keep its ranges.
+    /// Returns a key whose value is valid only in a slow bundle.
     pub(super) fn key_that_needs_time(&self) -> Option<&'static str> {
         if self.is_slow() {
             None

@@ -21,7 +21,7 @@ const ANY: &str = "any";
 /// Chains refuse a transaction with a higher gas limit (EIP-7825).
 const MAX_GAS: u64 = 1 << 24;
 
-/// These functions of `contracts/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account. `submitBatch` of
+/// These functions of `contracts/access/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account. `submitBatch` of
 /// `Batches.sol` can call them, so only the host builds that call.
 const DELEGATING_FUNCTIONS: [&str; 3] =
     ["nameSubmitter(address,bool)", "transferOwnership(address)", "submitBatch(uint32,bytes,bytes32[],bytes,bytes[])"];
@@ -167,8 +167,7 @@ pub(super) struct TransactionTable {
     #[cfg_attr(feature = "schema", schemars(extend("default" = "0 ether")))]
     max_value: Amount,
     /// The lowest gas limit of these transactions. Set it if the contract catches the failure of an inner call, such as
-    /// a callback: an estimate leaves that call too little gas. They are not sent in batches. Nodes of release 0.3
-    /// refuse this key.
+    /// a callback: an estimate leaves that call too little gas. They are not sent in batches.
     #[serde(default, with = "Number::<0, MAX_GAS>")]
     min_gas: u64,
 }

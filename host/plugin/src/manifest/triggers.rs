@@ -80,13 +80,12 @@ enum TriggerType {
     { "if": { "properties": { "type": { "const": "event" } } }, "then": { "required": ["address", "topics"] } },
 ])))]
 pub(super) struct TriggerTable {
-    /// What creates tasks: a fixed period, a cron schedule, a number of blocks, or a contract event. Nodes of release 0.2 refuse `cron`
-    /// and `blocks`.
+    /// What creates tasks: a fixed period, a cron schedule, a number of blocks, or a contract event.
     r#type: TriggerType,
     /// Name of the timer or schedule. `on-trigger` gets it.
     #[serde(default, with = "One::<Name<64>>")]
     name: Option<String>,
-    /// For `timer`, the period: 1 s to 366 days. Nodes of release 0.2 refuse the unit `d`, and more than 720 h. For `blocks`, a number of
+    /// For `timer`, the period: 1 s to 366 days. For `blocks`, a number of
     /// blocks of the AVS's chain.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "Every"))]

@@ -37,8 +37,8 @@ fn a_file_without_exactly_one_final_section_of_a_known_format_is_no_release() {
         (COMPONENT.to_vec(), NoRelease::Missing),
         ([file.as_slice(), &file[COMPONENT.len()..]].concat(), NoRelease::Several),
         ([file.as_slice(), b"\0\x02\x01a"].concat(), NoRelease::NotLast),
-        (altered(file.clone(), "\"format\":1", "\"format\":3"), NoRelease::Format(3)),
-        (altered(file.clone(), "\"format\":1", "\"format\":2"), NoRelease::Corrupt),
+        (altered(file.clone(), "\"format\":2", "\"format\":3"), NoRelease::Format(3)),
+        (altered(file.clone(), "\"format\":2", "\"format\":1"), NoRelease::Corrupt),
         (altered(file.clone(), "\"shadow\"", "\"window\""), NoRelease::Corrupt),
     ] {
         assert_eq!(decode(bytes), Err(ReleaseError::NoRelease(why)));

@@ -1,7 +1,7 @@
 //! Releases of format 2.
 
 use eigenshift_chain::Wallet;
-use eigenshift_ledger::Rules;
+use eigenshift_ledger::command::activation_hash;
 use eigenshift_release::{Release, ReleaseError, Shadow};
 use eigenshift_types::{Address, Bundle, Bytes, Service};
 use serde_json::json;
@@ -44,13 +44,15 @@ fn a_release_collects_signatures_until_it_reaches_the_threshold() {
 }
 
 #[test]
-fn format_1_has_one_signature_and_only_format_2_needs_ledger_version_5() {
+fn a_signed_release_takes_further_signatures_unless_it_has_format_1() {
     let mut single = release(0);
+    assert_eq!(sign(&mut single, &wallets()[1]), Ok(wallets()[1].address()));
+    assert_eq!(verify(&single), Ok(2));
+    let hash = activation_hash(&service(), single.bundle.digest(), 0);
+    single.publication.signature = publisher().sign_hash(hash).unwrap();
+    assert_eq!(single.format(), 1);
     assert_eq!(verify(&single), Err(ReleaseError::Undersigned { signed: 1, needed: 2 }));
     assert_eq!(sign(&mut single, &wallets()[1]), Err(ReleaseError::SingleSignature));
-    assert_eq!(single.check_format(Rules::of(4)), Ok(()));
-    assert_eq!(unsigned().check_format(Rules::of(4)), Err(ReleaseError::NeedsUpgrade));
-    assert_eq!(unsigned().check_format(Rules::of(5)), Ok(()));
 }
 
 /// The ledger's tests pin the hash of these types.

@@ -12,7 +12,7 @@ use eigenshift_engine::{AvsHandle, Publication};
 use eigenshift_env::Disk;
 use eigenshift_env::disk::check_space;
 use eigenshift_node::Phase;
-use eigenshift_release::{Release, ReleaseError, Revision, Source, SourceError};
+use eigenshift_release::{Release, Revision, Source, SourceError};
 use eigenshift_types::Bytes;
 
 use super::next::{Next, Schedule, Trusted, View, next};
@@ -194,10 +194,6 @@ impl Follower {
         let Some(view) = self.view(matches!(latest.proposal, Some(Ok(()))), is_typed) else { return Ok(()) };
         if next(stored.trusted, &view).map_err(|error| FollowError::from(error).to_status())? != Next::Propose {
             return Ok(());
-        }
-        let lacks_thresholds = |handle: AvsHandle| handle.read(|state| !state.rules().allows_publisher_thresholds());
-        if is_typed && self.handle().is_some_and(lacks_thresholds) {
-            return Err(FollowError::from(ReleaseError::NeedsUpgrade).to_status());
         }
         if !latest.proposals.is_due(self.now()) {
             return latest.proposal.clone().unwrap_or(Ok(()));

@@ -6,9 +6,9 @@ use std::time::Duration;
 use eigenshift_bls::Curve;
 use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_engine::settings::deadline_problem;
-use eigenshift_ledger::Settings;
 use eigenshift_ledger::publishers::threshold_problem;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
+use eigenshift_ledger::{Rules, Settings};
 use eigenshift_node::Deadline;
 use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
@@ -37,7 +37,7 @@ pub struct ClusterConfig {
     /// How long the aggregator waits for more signatures after the thresholds are reached, at most `10m`. Each missing
     /// BLS signer costs gas on chain. `"auto"` waits up to 250 ms, only for results that go on chain with BLS signatures, and only
     /// for members that are up. A duration applies to every task and operator.
-    /// Default: `"auto"`; `0ms` with `window-non-signers` or an older `ledger-version`.
+    /// Default: `"auto"`; `0ms` with `window-non-signers`.
     /// Example: `window = "500ms"`
     window: Option<WindowKey>,
     /// The aggregator stops waiting before the end of `window` once the number of missing signers drops to this value.
@@ -49,14 +49,14 @@ pub struct ClusterConfig {
     /// Default: `60s`.
     /// Example: `expiry = "5m"`
     expiry: Option<Span>,
-    /// How long a task may stay open, in blocks after its reference block. Set this key or `expiry`, not both.
+    /// How long a task may stay open, in blocks after its reference block. Only clusters that have this setting keep it: it allows no
+    /// retries, so a new one refuses it.
     /// Default: none.
     /// Example: `expiry-blocks = 50`
     expiry_blocks: Option<u64>,
     /// How long the cluster retries a question (a contract event that creates a task), counted from the event's block, at most `365d`.
-    /// Keep it short if a late answer is harmful. `"expiry"` gives each event one attempt. A duration needs ledger version 4, and
-    /// cannot be combined with `expiry-blocks`.
-    /// Default: `1d`; `"expiry"` if `expiry` or `expiry-blocks` is set.
+    /// Keep it short if a late answer is harmful. `"expiry"` stands for no deadline, which only stored settings can have.
+    /// Default: `1d`. A new cluster that sets `expiry` must set this key too.
     /// Example: `deadline = "10m"`
     deadline: Option<DeadlineKey>,
     /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. If set to
@@ -120,7 +120,7 @@ pub struct ClusterConfig {
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "text")]
     pub(super) publishers: Option<Vec<Address>>,
-    /// How many of `publishers` must sign a new version. More than one needs ledger version 5.
+    /// How many of `publishers` must sign a new version.
     /// Default: `1`.
     /// Example: `publisher-threshold = 1`
     publisher_threshold: Option<u32>,
@@ -137,10 +137,9 @@ pub struct ClusterConfig {
     /// Default: the newest block when the cluster is bootstrapped; with `AvsBase` and a `deadline`, that of the oldest open question.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
-    /// Version of the replicated state machine's rules, 2 to 7. Choose an older version only if nodes of an earlier release must join:
-    /// release 0.5 supports up to 6, 0.4 up to 5, 0.3 up to 4, 0.2 up to 3, and 0.1 only 2. `eigenshift cluster upgrade` raises it later.
+    /// Version of the replicated state machine's rules. A new cluster needs at least 7. Members ignore this key.
     /// Default: `7`, the newest.
-    /// Example: `ledger-version = 3`
+    /// Example: `ledger-version = 7`
     ledger_version: Option<LedgerVersion>,
 }
 
@@ -201,18 +200,14 @@ impl TryFrom<toml::Value> for Confirmations {
 #[serde(try_from = "String")]
 struct DeadlineKey(Deadline);
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0}; or \"expiry\" for one attempt")]
-struct InvalidDeadline(ValueError);
-
 impl TryFrom<String> for DeadlineKey {
-    type Error = InvalidDeadline;
+    type Error = ValueError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         if text == "expiry" {
             return Ok(Self(Deadline::Expiry));
         }
-        Duration::from_text(&text).map(|time| Self(Deadline::After(time))).map_err(InvalidDeadline)
+        Duration::from_text(&text).map(|time| Self(Deadline::After(time)))
     }
 }
 
@@ -282,6 +277,20 @@ impl ClusterConfig {
         self.thresholds.iter().flatten().copied().min()
     }
 
+    /// Refuses what only an existing cluster may have.
+    pub fn check_new(&self) -> Result<(), ClusterError> {
+        let is_old = self.ledger_version.is_some_and(|LedgerVersion(version)| !Rules::of(version).is_runnable());
+        let problems = [
+            (is_old, "a new cluster needs ledger version 7 or later: delete ledger-version"),
+            (self.expiry_blocks.is_some(), "expiry-blocks allows no retries: set expiry and deadline instead"),
+            (
+                self.deadline() == Deadline::Expiry,
+                "a new cluster needs a deadline beside expiry: set deadline = \"1d\", or less if a late answer is harmful",
+            ),
+        ];
+        problems.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(ClusterError::Rule(why)))
+    }
+
     pub fn deadline(&self) -> Deadline {
         let has_expiry = self.expiry.is_some() || self.expiry_blocks.is_some();
         self.deadline
@@ -315,10 +324,7 @@ impl ClusterConfig {
             (Some(WindowKey(None)), 1..) => {
                 return Err(ClusterError::Rule("window-non-signers needs a duration in window"));
             }
-            // An older ledger version admits releases whose configuration cannot say "auto".
-            (window, 0) if (window.is_some() || settings.rules().is_newest()) && !registry.kind().is_ecdsa() => {
-                settings = settings.with_auto_window();
-            }
+            (_, 0) if !registry.kind().is_ecdsa() => settings = settings.with_auto_window(),
             _ => {}
         }
         if self.expiry.is_some() && self.expiry_blocks.is_some() {
@@ -383,11 +389,10 @@ mod tests {
         };
         for (text, registry, expected) in [
             ("", bls, (true, 250)),
-            ("window = \"auto\"\nwindow-non-signers = 0\nledger-version = 6", bls, (true, 250)),
+            ("window = \"auto\"\nwindow-non-signers = 0", bls, (true, 250)),
             ("window = \"250ms\"", bls, (false, 250)),
             ("window = \"0ms\"", bls, (false, 0)),
             ("window-non-signers = 1", bls, (false, 0)),
-            ("ledger-version = 6", bls, (false, 0)),
             ("", ecdsa, (false, 0)),
         ] {
             assert_eq!(window(text, registry), Ok(expected), "{text}");
@@ -423,14 +428,19 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_has_the_newest_ledger_version_unless_it_names_an_older_one() {
-        let version = |text: &str| {
+    fn a_new_cluster_has_a_deadline_and_a_runnable_ledger() {
+        for (text, fix) in [
+            ("", None),
+            ("ledger-version = 7\nexpiry = '5m'\ndeadline = '5m'", None),
+            ("ledger-version = 6", Some("delete ledger-version")),
+            ("expiry = '5m'", Some("set deadline")),
+            ("deadline = 'expiry'", Some("set deadline")),
+            ("expiry-blocks = 50", Some("set expiry and deadline")),
+        ] {
             let config: ClusterConfig = eigenshift_config::toml::from_str(text).unwrap();
-            config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap().ledger_version
-        };
-        assert_eq!(version(""), *LEDGER_VERSIONS.end());
-        for named in LEDGER_VERSIONS {
-            assert_eq!(version(&format!("ledger-version = {named}")), named);
+            let error = config.check_new().err().map(|error| error.to_string());
+            assert_eq!(error.map(|error| fix.is_some_and(|fix| error.contains(fix))), fix.map(|_| true), "{text}");
+            assert!(config.settings(Address::repeat_byte(1).into(), Curve::Bn254).is_ok(), "a member keeps {text}");
         }
     }
 }

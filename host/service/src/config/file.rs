@@ -27,17 +27,16 @@ pub(crate) enum ParseError {
     Invalid(Vec<String>),
 }
 
-/// Reads and validates a configuration file. For an AVS that has already run on this node, it tolerates the errors that earlier
-/// releases accepted.
+/// Reads and validates a configuration file.
 pub fn read(path: &Path) -> Result<Config, FileError> {
     let (text, config) = read_unchecked(path)?;
     validate_config(&text, config).map_err(|why| file_error(path, why))
 }
 
-/// Returns the configuration errors that [`read`] may tolerate.
+/// Returns the configuration errors that [`read`] tolerates.
 pub fn tolerated_errors(path: &Path) -> Vec<String> {
     let Ok((text, config)) = read_unchecked(path) else { return Vec::new() };
-    [validate::find_legacy(&text, &config, |_| false), validate::find_minor(&text, &config)].concat()
+    validate::find_minor(&text, &config)
 }
 
 /// The default for `--config`.
@@ -141,8 +140,7 @@ pub(crate) fn parse_text(text: &str) -> Result<Config, ParseError> {
 
 /// Returns the configuration if it is valid.
 fn validate_config(text: &str, config: Config) -> Result<Config, ParseError> {
-    let mut errors = validate::find(text, &config);
-    errors.extend(validate::find_legacy(text, &config, |avs| has_run(&config.node.data_dir, &avs.id)));
+    let errors = validate::find(text, &config);
     if errors.is_empty() { Ok(config) } else { Err(ParseError::Invalid(errors)) }
 }
 

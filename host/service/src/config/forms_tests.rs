@@ -193,7 +193,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("bls-password = \"x\"", "line N: the key `bls-password` belongs under [[avs]]: move it there"),
     ("replace-after = \"1h\"", "line N: the key `replace-after` belongs under [node]: move it there"),
     ("[cluster]", "line N: write `cluster` as a section with the heading [avs.cluster]"),
-    ("[[timer]]", "line N: write `timer` as a section with the heading [[avs.timer]]"),
+    ("[[chain]]", "line N: write `chain` as a section with the heading [[avs.chain]]"),
     // URLs and paths.
     (
         "sender-key = \"$HOME/key\"",
@@ -281,7 +281,7 @@ fn line_endings_and_byte_order_marks_are_ignored() {
 }
 
 #[test]
-fn an_existing_avs_tolerates_an_error_that_release_0_1_accepted() {
+fn a_mistyped_address_or_a_variable_in_a_url_is_refused() {
     for (line, fix) in [
         ("registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"", "copy it again"),
         ("rpc = [\"http://a.example\", \"http://b.example/?key=${KEY}\"]", "write the whole URL"),
@@ -290,11 +290,6 @@ fn an_existing_avs_tolerates_an_error_that_release_0_1_accepted() {
         let path = folder.path().join("eigenshift.toml");
         std::fs::write(&path, with(line)).unwrap();
         assert!(crate::config::read(&path).unwrap_err().to_string().contains(fix));
-        let identity = folder.path().join("data/operator-1/avs/price-oracle/identity");
-        std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
-        std::fs::write(identity, "").unwrap();
-        assert!(crate::config::read(&path).is_ok());
-        assert_eq!(crate::config::tolerated_errors(&path).len(), 1);
     }
 }
 
@@ -326,7 +321,7 @@ fn an_error_names_the_line_and_what_to_write() {
         ("rpc = \"http://127.0.0.1:8545\"", "rpc = \"localhost:8545\"", "begin with http:// or https://"),
         ("rpc = \"http://127.0.0.1:8545\"", "rpc = \"127.0.0.1:8545\"", "begin with http:// or https://"),
         ("[[avs]]", "[avs]", "write its heading between [[ and ]]"),
-        ("[avs.cluster]", "[avs.timer]\n[avs.cluster]", "write its heading between [[ and ]]"),
+        ("[avs.cluster]", "[avs.chain]\n[avs.cluster]", "write its heading between [[ and ]]"),
         ("[node]", "[[node]]", "write its heading between [ and ]"),
         ("[avs.cluster]", "[[avs.cluster]]", "write its heading between [ and ]"),
         ("grants = [", "publishers = { a = 1 }\ngrants = [", "write a list between [ and ]"),
@@ -432,24 +427,17 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_fix() {
         assert!(error.contains(expected) && error.contains(&line), "{expected}: {error}");
     }
     let timer = "[[avs.timer]]\nname = \"a\"\nevery = \"1s\"\n";
-    let (error, _) = config_error("[avs.cluster]", &format!("{timer}{timer}[avs.cluster]"));
-    let second =
-        format!("line {} (name): two timers", EXAMPLE.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
-    assert!(error.contains(&second), "{error}");
-    let (error, _) = config_error("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
+    let (error, line) = config_error("[avs.cluster]", &format!("{timer}[avs.cluster]"));
+    assert!(error.contains("declare a [[trigger]]") && error.contains(&line), "{error}");
+    let (error, _) = config_error("expiry = \"60s\"\ndeadline = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
     assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
 }
 
 #[test]
-fn an_error_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
+fn a_harmless_error_is_named_and_does_not_stop_a_new_node() {
     for (from, to, expected) in [
         ("[[avs]]", "[[avs]]\nsender-password = \"x\"", "(sender-password): it needs sender-key; name the key's file"),
         ("expiry = \"60s\"", "window = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
-        (
-            "[avs.cluster]",
-            "[[avs.timer]]\nname = \"\"\nevery = \"1s\"\n[avs.cluster]",
-            "(timer): give each timer a name",
-        ),
     ] {
         let text = EXAMPLE.replacen(from, to, 1);
         let found = crate::config::validate::find_minor(&text, &parse(&text).unwrap());

@@ -4,7 +4,6 @@
 //! starts, unless the errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the
 //! files that the configuration references.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -19,8 +18,8 @@ use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
 use super::{
-    ApplicationsConfig, AvsConfig, ChainConfig, ClientConfig, ClusterConfig, Config, NodeConfig, TimerConfig,
-    TransactionConfig, contradiction, provided,
+    ApplicationsConfig, AvsConfig, ChainConfig, ClientConfig, ClusterConfig, Config, NodeConfig, TransactionConfig,
+    contradiction, provided,
 };
 
 /// The allowed values of `channel-every`.
@@ -35,12 +34,11 @@ const MIN_COMPILE_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
 const MAX_SOURCE_CHAINS: usize = 8;
 
 /// Returns the keys of each section.
-pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
+pub fn sections() -> [(&'static str, &'static [&'static str]); 7] {
     [
         ("[node]", keys::<NodeConfig>()),
         ("[[avs]]", keys::<AvsConfig>()),
         ("[avs.cluster]", keys::<ClusterConfig>()),
-        ("[[avs.timer]]", keys::<TimerConfig>()),
         ("[[avs.transactions]]", keys::<TransactionConfig>()),
         ("[[avs.chain]]", keys::<ChainConfig>()),
         ("[applications]", keys::<ApplicationsConfig>()),
@@ -48,9 +46,19 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
     ]
 }
 
+/// Keys of `[[avs]]` that no longer exist, each with its replacement.
+const REMOVED_KEYS: [(&str, &str); 1] = [(
+    "timer",
+    "[[avs.timer]] was removed: delete it, and declare a [[trigger]] of type \"timer\" in the plugin's avs.toml",
+)];
+
 /// Formats a parse error. If a key is in the wrong section, the message says which section it belongs in.
 pub fn explain(error: &TomlError) -> String {
     let name = error.key.rsplit('.').next().unwrap_or_default();
+    let is_removed = |(key, _): &&(&str, &str)| matches!(error.kind, TomlErrorKind::Unknown(_)) && *key == name;
+    if let Some((_, replacement)) = REMOVED_KEYS.iter().find(is_removed) {
+        return format!("line {}: {replacement}", error.line);
+    }
     let owning_section = sections()
         .into_iter()
         .find(|(_, keys)| matches!(error.kind, TomlErrorKind::Unknown(_)) && keys.contains(&name));
@@ -87,21 +95,9 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
             let error = chain_error(avs, position, chain.id);
             found.extend(error.map(|why| prefix_with_line(text, "[[avs.chain]]", earlier_chains + position, &why)));
         }
-        let mut names = BTreeSet::new();
-        let earlier_timers = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
-        for (TimerConfig { name, every }, number) in avs.timers.iter().zip(earlier_timers..) {
-            let zero_interval_error = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
-            let duplicate_error =
-                (!names.insert(name)).then(|| format!("name: two timers are called {name:?}; give each its own name"));
-            found.extend(
-                zero_interval_error
-                    .into_iter()
-                    .chain(duplicate_error)
-                    .map(|why| prefix_with_line(text, "[[avs.timer]]", number, &why)),
-            );
-        }
     }
     found.extend(application_errors(text, config));
+    found.extend(form_errors(text, config));
     found
 }
 
@@ -234,27 +230,19 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
 const INVALID_LOG_FILTER: &str =
     "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
 
-/// Returns the configuration errors that release 0.1 did not detect. Skips each AVS for which `is_exempt` is true, so that such an AVS
-/// keeps running after an upgrade.
-pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
-    let mut found = Vec::new();
-    if !config.avss.iter().any(&is_exempt) {
-        let node = &config.node;
-        let urls = [("raft-url", &node.raft_url, &["https", "http"][..]), ("http-url", &node.http_url, &["http"])];
-        let url_error = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
-            let url = url.as_ref().filter(|url| is_url(url, schemes))?;
-            Some(format!("{key}: {}", listener_url(url, schemes).err()?))
-        };
-        let log = node
-            .log
-            .as_ref()
-            .filter(|log| crate::logs::unknown_directive(log).is_some())
-            .map(|_| INVALID_LOG_FILTER.to_owned());
-        let errors =
-            urls.into_iter().filter_map(url_error).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
-        found.extend(errors.map(|why| prefix_with_line(text, "[node]", 0, &why)));
-    }
-    for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
+/// Returns the errors in the forms of URLs, paths, addresses and filters.
+fn form_errors(text: &str, config: &Config) -> Vec<String> {
+    let node = &config.node;
+    let urls = [("raft-url", &node.raft_url, &["https", "http"][..]), ("http-url", &node.http_url, &["http"])];
+    let url_error = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
+        let url = url.as_ref().filter(|url| is_url(url, schemes))?;
+        Some(format!("{key}: {}", listener_url(url, schemes).err()?))
+    };
+    let log = node.log.as_deref().and_then(crate::logs::unknown_directive).map(|_| INVALID_LOG_FILTER.to_owned());
+    let errors =
+        urls.into_iter().filter_map(url_error).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
+    let mut found: Vec<String> = errors.map(|why| prefix_with_line(text, "[node]", 0, &why)).collect();
+    for (index, avs) in config.avss.iter().enumerate() {
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         let function_errors = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
         let files = [("component", &avs.component)];
@@ -293,7 +281,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
     found
 }
 
-/// Returns the configuration errors that release 0.1 did not detect and that do not keep an AVS from working. They never prevent startup.
+/// Returns the configuration errors that do not keep an AVS from working. They never prevent startup.
 pub fn find_minor(text: &str, config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     for (index, avs) in config.avss.iter().enumerate() {
@@ -301,9 +289,7 @@ pub fn find_minor(text: &str, config: &Config) -> Vec<String> {
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
         // Even if `expiry` is not longer than `window`, tasks still finish in time as long as all operators sign.
         let cluster_error = expiry_error(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
-        let timer_error = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
-        let timer_error = timer_error.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
-        let errors = sender_error.into_iter().chain(cluster_error).chain(timer_error);
+        let errors = sender_error.into_iter().chain(cluster_error);
         found.extend(errors.map(|why| prefix_with_avs_line(text, index, avs, &why)));
     }
     found

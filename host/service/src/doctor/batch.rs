@@ -72,20 +72,19 @@ mod tests {
 
     #[test]
     fn each_setting_that_limits_batches_is_reported_once_with_its_fix() {
-        let cases: [Case; 8] = [
+        let cases: [Case; 7] = [
             (|_| {}, &[]),
             (|settings| settings.expiry = Expiry::Blocks(1), &[]),
-            (|settings| settings.ledger_version = 3, &["`eigenshift cluster upgrade`"]),
             (|settings| settings.rotation.mode = Mode::Leadership, &["rotation-mode = \"assignment\""]),
             (|settings| settings.max_open_tasks = 1, &["max-open-tasks"]),
             (|settings| settings.max_open_tasks = 15, &["`eigenshift cluster set max-open-tasks=16`"]),
             (|settings| settings.expiry = Expiry::Ms(19_999), &["`eigenshift cluster set expiry=20s`"]),
             (
                 |settings| {
-                    settings.ledger_version = 2;
+                    settings.max_open_tasks = 1;
                     settings.expiry = Expiry::Ms(1_000);
                 },
-                &["`eigenshift cluster upgrade`", "lower batch.wait"],
+                &["max-open-tasks", "lower batch.wait"],
             ),
         ];
         for (change, fixes) in cases {

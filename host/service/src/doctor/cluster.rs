@@ -3,16 +3,13 @@
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, DiagnosisGroup, MemberStatus, Party};
 use eigenshift_env::Env;
-use eigenshift_ledger::Rules;
 use eigenshift_ledger::command::HealthIssue;
-use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_types::Address;
 
 use super::REPLY_TIMEOUT;
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use crate::config::{self, AvsConfig, NodeConfig};
 use crate::diagnosis::describe_group;
-use crate::releases;
 
 /// Suggests a remedy for a health issue that another member reports about this node. Returns an empty string if the issue's description
 /// already states the cause.
@@ -83,32 +80,6 @@ pub(super) fn bootstrap_note(avs: &AvsConfig) -> Finding {
     ))
 }
 
-/// If the cluster's ledger version (the version of its state machine's rules) is not the newest, returns a warning that lists the
-/// losses an upgrade would prevent.
-pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Option<String> {
-    let newest = *LEDGER_VERSIONS.end();
-    if Rules::of(version).is_newest() {
-        return None;
-    }
-    let outdated_nodes = releases::members_without_ledger_version(members, newest);
-    let outdated_nodes = outdated_nodes.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
-    let rules = Rules::of(version);
-    let risks = if rules.parks_questions() {
-        "a task stores an agreed response once for each operator, so only about 20 operators can agree on 4 KiB"
-    } else if rules.has_durable_questions() {
-        "a few hundred large failing questions hold up all new ones"
-    } else if rules.has_question_queue() {
-        "a fixed plugin does not answer the questions that the bug hit, and a long outage evicts waiting questions"
-    } else {
-        "one malicious member can fail or expire a task, use up an event or a contract's task number with an invalid \
-         task, or log a certificate with a false payload"
-    };
-    Some(format!(
-        "the cluster has ledger version {version}, on which {risks}. Version {newest} prevents that. All members need \
-         release 0.6 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, once for each version"
-    ))
-}
-
 /// Returns a warning if the cluster has too few voters because too many of its members are outbound-only.
 pub(super) fn too_few_voters_warning(members: &[MemberStatus]) -> Option<String> {
     let all = members.len();
@@ -161,33 +132,6 @@ mod tests {
             check_group(&serde_json::from_value(group).unwrap())
         };
         assert!(matches!(Party::ALL.map(finding), [Some(Warning(_)), Some(Failed(_)), Some(Warning(_)), None]));
-    }
-
-    #[test]
-    fn an_old_ledger_version_is_reported_with_its_risks_and_the_members_that_must_upgrade() {
-        let member = |(node, release): (u64, &str)| -> MemberStatus {
-            let member = serde_json::json!({
-                "node": node, "operator": Address::ZERO, "http_url": "", "voter": true, "down": false, "fit": true,
-                "obstacles": {}, "release": release,
-            });
-            serde_json::from_str(&member.to_string()).unwrap()
-        };
-        let members = [(1, "0.6.0"), (2, "0.20.0"), (3, "0.5.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
-        assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
-        for (version, risk) in [
-            (2, "expire a task"),
-            (3, "expire a task"),
-            (4, "evicts waiting questions"),
-            (5, "hold up"),
-            (6, "agree on 4 KiB"),
-        ] {
-            let warning = old_ledger_warning(version, &members).unwrap();
-            for part in [risk, "(upgrade node 3, 4, 7)", "`eigenshift cluster upgrade`"] {
-                assert!(warning.contains(part), "{part}: {warning}");
-            }
-        }
-        assert!(!old_ledger_warning(3, &members[..2]).unwrap().contains("upgrade node"));
-        assert_eq!(releases::members_without_ledger_version(&members, 3).as_deref(), Some("7"));
     }
 
     #[test]

@@ -102,7 +102,6 @@ async fn check_files(
     let active = tokio::task::block_in_place(|| plugin::select_active(env, node, local_status?, files));
     add("plugin", Vec::from_iter(active));
     add("plugin", check::undeclared_warnings(avs, files).into_iter().map(Warning).collect());
-    add("timers", Vec::from_iter(check::idle_timers_warning(avs, files).map(|why| Note(why.to_owned()))));
     add("events-only", Vec::from_iter(check::events_only_warning(avs, files).map(|why| Warning(why.to_owned()))));
     add("hosts", plugin::check_manifest_hosts(env, files, node).await);
     add("channel", Vec::from_iter(plugin::check_channel(env, avs).await));
@@ -145,9 +144,8 @@ async fn check_avs(
         report.add(&label("proxy"), Note(note));
     }
     if let Some(status) = &local_status {
-        let version = status.settings.as_ref().map(|settings| settings.ledger_version);
-        if let Some(warning) = version.and_then(|version| cluster::old_ledger_warning(version, &status.members)) {
-            report.add(&label("ledger"), Warning(warning));
+        if let Some(problem) = status.old_ledger_problem() {
+            report.add(&label("ledger"), Failed(problem));
         }
         if let Some(warning) = cluster::too_few_voters_warning(&status.members) {
             report.add(&label("voters"), Warning(warning));

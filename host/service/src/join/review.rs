@@ -108,6 +108,7 @@ pub async fn review(
         }
         review.warnings = limit_warnings(&review.bundle, Some(avs), None);
         let cluster = avs.cluster.clone().unwrap_or_default();
+        cluster.check_new().map_err(|error| JoinError::Flags(format!("the descriptor's [cluster]: {error}")))?;
         let deadline = cluster.deadline();
         let settings = cluster.settings(avs.registry(), avs.curve).ok();
         review.terms = settings.as_ref().map(Terms::from);
@@ -120,14 +121,6 @@ pub async fn review(
     let (url, status) = reply?;
     if let Some(key) = difference(&status, avs) {
         return Err(JoinError::OtherCluster { url, key }.into());
-    }
-    if options.outbound_only
-        && status.settings.as_ref().is_some_and(|settings| !settings.rules().allows_outbound_only())
-    {
-        return Err(JoinError::Flags(
-            "--outbound-only needs a cluster with ledger version 4: give the node URLs".to_owned(),
-        )
-        .into());
     }
     let active = status.bundles.active;
     // Otherwise the channel's server alone could choose any release that a publisher has ever signed.

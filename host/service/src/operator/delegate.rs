@@ -1,19 +1,12 @@
 //! Operators for which another account acts: who signs their joins, and who sends their transactions.
 
-use std::time::Duration;
-
 use eigenshift_chain::registry::permissions::{self, Controller, Permission};
 use eigenshift_chain::{Chain, Error, TransactionRequest};
-use eigenshift_engine::http::HttpClient;
-use eigenshift_engine::status::AvsStatus;
 use eigenshift_types::{Address, Bytes};
-use futures::future::join_all;
 use serde_json::json;
 
 use super::{Operator, OperatorError};
 use crate::ServiceError;
-
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the code of an ordinary account that has delegated to a contract (EIP-7702). Its key still signs.
 const DELEGATION_PREFIX: [u8; 3] = [0xef, 0x01, 0x00];
@@ -56,7 +49,7 @@ impl Operator {
             Some(_) => {}
             None => self.check_has_signer().await?,
         }
-        self.check_ledger_version().await
+        Ok(())
     }
 
     async fn check_has_signer(&self) -> Result<(), ServiceError> {
@@ -68,26 +61,5 @@ impl Operator {
             }
         }
         Err(OperatorError::NoJoinSigner(account).into())
-    }
-
-    async fn check_ledger_version(&self) -> Result<(), ServiceError> {
-        let http = HttpClient::new(&self.env);
-        let path = format!("/v1/avs/{}/status", self.avs.id);
-        let mut requests = Vec::new();
-        for url in &self.avs.join {
-            requests.push(http.get::<AvsStatus>(url, &path, MEMBER_TIMEOUT));
-        }
-        let replies = join_all(requests).await;
-        // A member may lag behind an upgrade.
-        let reported = replies.into_iter().filter_map(|reply| reply.ok()?.settings).max_by_key(|of| of.ledger_version);
-        let configured = || self.avs.cluster.clone()?.settings(self.avs.registry(), self.avs.curve).ok();
-        match reported.or_else(configured) {
-            Some(settings) if settings.rules().allows_delegated_joins() => {}
-            Some(settings) => return Err(OperatorError::OldCluster(settings.ledger_version).into()),
-            None => (self.progress)(
-                "warning: no member in `join` responds; this operator's node can join only a cluster with ledger version 5",
-            ),
-        }
-        Ok(())
     }
 }

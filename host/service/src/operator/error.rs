@@ -47,11 +47,6 @@ pub enum OperatorError {
     NoJoinSigner(Address),
     #[error("{0} is a contract, which cannot sign a join: name an ordinary account with --join-signer")]
     ContractSigner(Address),
-    #[error(
-        "the cluster has ledger version {0}, which admits only joins that the operator's own key has signed: ask its operators to run \
-         `eigenshift cluster upgrade` until it has version 5"
-    )]
-    OldCluster(u32),
     /// A step's transaction was mined, but the step still appears to be missing. Holds the description of the step.
     #[error(
         "the transaction to {0} was mined, but the endpoint still shows this step as missing; it is not sent again: check the \

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_chain::{Chain, Endpoints, EthereumChain};
-use eigenshift_engine::Timer;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::settings::ContractTerms;
 use eigenshift_env::{Env, Pool};
@@ -135,6 +134,9 @@ async fn avs_options(
         }
         let block_time = if has_run { None } else { BlockTime::read(&chain).await };
         let cluster = avs.cluster.clone().unwrap_or_default().for_chain(block_time);
+        if !has_run {
+            cluster.check_new().map_err(invalid)?;
+        }
         let configured_start = cluster.start_block;
         let deadline = cluster.deadline();
         let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
@@ -167,7 +169,6 @@ async fn avs_options(
     let mut provided = files.provided;
     secrets::follow(env, &shared.files, avs, &provided.secrets);
     provided.http.own_hosts.extend_from_slice(own_hosts);
-    let timer = |timer: &config::TimerConfig| Timer { name: timer.name.clone(), every: timer.every.0 };
     Ok(AvsOptions {
         service: avs.service(),
         entrance,
@@ -184,7 +185,7 @@ async fn avs_options(
             provided,
         })),
         publishers: avs.publishers(),
-        timers: avs.timers.iter().map(timer).collect(),
+        timers: Vec::new(),
     })
 }
 

@@ -289,10 +289,7 @@ fn close_as_answered(view: &View<'_>) -> Option<QueueChange> {
     let task = view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?;
     let id = QuestionId::of_task(task)?;
     Some(match view.state.queue.has_passed(&id) {
-        true if view.state.rules().has_durable_questions() => {
-            decline(view, id, Closing::Answered, task.spec.reference_time)
-        }
-        true => QueueChange::Close { id, why: Closing::Answered },
+        true => decline(view, id, Closing::Answered, task.spec.reference_time),
         false => QueueChange::Advance(Position { log_index: id.position.log_index + 1, ..id.position }),
     })
 }
@@ -306,8 +303,7 @@ fn any_change(view: &View<'_>) -> Option<QueueChange> {
     let id = QuestionId::of_event(&question.event);
     let defer = |id| QueueChange::Defer { id, time: question.time, reason: INVENTED.to_owned() };
     let beyond = Position::start_of(id.position.block + 1);
-    let kinds = if view.state.rules().has_durable_questions() { 11 } else { 6 };
-    Some(match view.dice.below(kinds) {
+    Some(match view.dice.below(11) {
         0 | 1 => QueueChange::Advance(beyond),
         2 => defer(id),
         3 => defer(QuestionId { tx: view.hash(), ..id }),

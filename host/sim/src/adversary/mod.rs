@@ -382,8 +382,7 @@ impl Adversary {
             return;
         }
         self.endorse(avs, &mut command).await;
-        if command.is_groupable() && avs.read(|state| state.rules().allows_groups() && state.applied.is_multiple_of(3))
-        {
+        if command.is_groupable() && avs.read(|state| state.applied.is_multiple_of(3)) {
             command = commands::grouped(&command);
         }
         let reply = avs.propose(&command).await;

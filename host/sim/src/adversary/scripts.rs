@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use eigenshift_consensus::byzantine::Forgery as Raft;
-use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
+use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::{Mishap, Tactic, Trick};
 use crate::cluster::{Attack, Forgery};
@@ -13,24 +13,19 @@ use crate::questions::Style;
 /// The scripts with this prefix have four voters, and at least one learner.
 pub const RAFT_PREFIX: &str = "raft-";
 
-pub const NAMES: [&str; 33] = [
+pub const NAMES: [&str; 28] = [
     "invented-requests",
-    "invented-requests-on-version-2",
     "events-twice",
     "successors-marked-down",
-    "successors-marked-down-on-version-2",
     "followers-starved",
     "transactions-never-sent",
     "answers-reused",
-    "answers-reused-on-version-4",
     "numbers-reused",
     "closed-as-answered",
     "url-change-replayed",
     "tasks-failed",
     "certificates-falsified",
     "questions-skipped",
-    "questions-skipped-on-version-4",
-    "closed-as-answered-on-version-4",
     "attempts-forged",
     "questions-planned",
     "batch-size-inflated",
@@ -51,11 +46,7 @@ pub const NAMES: [&str; 33] = [
 
 /// Returns the cluster and the attacks of a script.
 pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
-    let (name, version) = match name.split_once("-on-version-") {
-        Some((name, version)) => (name, version.parse::<u32>().ok()?),
-        None => (name, LEDGER_VERSION),
-    };
-    let cluster = Attack { version, has_honest_leader: true, is_honest: false, ..Attack::scripted(Policy::AfterTask) };
+    let cluster = Attack { has_honest_leader: true, is_honest: false, ..Attack::scripted(Policy::AfterTask) };
     let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
     let reusing = |style| Attack { style, forgery: Forgery::Index, ..sticky };
     let follower = |commands: &[&'static str]| Tactic {
@@ -67,7 +58,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
     let forging = |forgeries: &[Raft]| Tactic { forgeries: forgeries.to_vec(), ..leader(&[]) };
     let (cluster, tactic) = match name {
         "invented-requests" => (cluster, leader(&["CreateTask"])),
-        "events-twice" => (Attack { style: Style::ClusterNumbered, version: 3, ..cluster }, leader(&["CreateTask"])),
+        "events-twice" => (Attack { style: Style::ClusterNumbered, ..cluster }, leader(&["CreateTask"])),
         "successors-marked-down" => (sticky, leader(&["Down"])),
         "followers-starved" => (sticky, Tactic { tricks: vec![Trick::Starve], ..leader(&[]) }),
         "transactions-never-sent" => (cluster, follower(&["Certificate", "Intent"])),

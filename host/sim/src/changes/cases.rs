@@ -25,7 +25,6 @@ const fn row(change: Change, phase: Phase) -> Row {
         allows_rollback: false,
         call_limits: None,
         rotation: (Mode::Assignment, Policy::AfterTask),
-        upgrades: false,
         changes: [Change::Nothing, change],
         phase,
         fault: None,
@@ -106,14 +105,8 @@ pub const CASES: &[(&str, Row)] = &[
     ("fix-claimed-slots-and-requests", Row { manifest: ALL_TRIGGERS, ..fix(Bug::ClaimsAnswered) }),
     ("fix-refused-request", Row { manifest: ALL_TRIGGERS, ..fix(Bug::WorkRefuses) }),
     ("fix-off-chain", Row { manifest: Manifest { is_off_chain: true, ..ALL_TRIGGERS }, ..fix(Bug::WorkTraps) }),
-    ("fix-after-upgrade", Row { upgrades: true, ..fix(Bug::WorkTraps) }),
     ("fix-after-outage", Row { fault: Some(Fault::Outage), ..late_fix(Bug::WrongFilter) }),
     ("fix-broken-fix", row(Change::BrokenFix(Bug::WorkTraps, Bug::SubmitFails), Phase::Unhindered)),
-    // The first change's questions wait during the upgrade, so they lie behind the floor.
-    (
-        "fix-is-answered-after-upgrade",
-        Row { upgrades: true, changes: [Change::LostDisk, Change::Fix(Bug::ClaimsAnswered)], ..SERVICE_DOWN },
-    ),
     // Four declined tasks are evicted, so their questions bind the release with the wrong digest.
     (
         "fix-broken-fix-after-eviction",
@@ -129,7 +122,6 @@ pub const CASES: &[(&str, Row)] = &[
     ("swaps-during-a-batch", Row { manifest: BATCHED, ..row(Change::RapidSwaps, Phase::Submitted) }),
     ("second-contract", Row { manifest: CLUSTER_NUMBERED, ..row(Change::Subscription, Phase::Passed) }),
     ("unlock-digest", fix(Bug::WrongDigest)),
-    ("unlock-after-upgrade", Row { upgrades: true, ..fix(Bug::WrongDigest) }),
     ("unlock-response", fix(Bug::WrongResponse)),
     ("guard-minority-signed", row(Change::Fix(Bug::WrongDigest), Phase::PartlySigned(1))),
     ("guard-other-answer", HALF_SIGNED),

@@ -167,14 +167,10 @@ impl Run {
     async fn play(&self, change: Change, fault: Option<Fault>) {
         tracing::info!("{change:?}, {fault:?}");
         let is_concurrent = self.row.phase == Phase::Unread && fault != Some(Fault::Outage);
-        if is_concurrent || !change.survives_version_4() {
-            self.upgrade().await;
-        }
         let contract = self.prepare(change).await;
         if !is_concurrent {
             self.reach_phase(change, contract).await;
         }
-        self.upgrade().await;
         if fault == Some(Fault::Outage) {
             self.outage().await;
         }
@@ -227,7 +223,7 @@ impl Run {
 
     /// Asks a change's questions. Returns the number of the first event.
     async fn ask_all(&self, contract: Address) -> u64 {
-        if self.row.manifest.has_requests && self.read(|state| state.rules().retries_slots_and_requests()) {
+        if self.row.manifest.has_requests {
             let number = self.number(APPLICATION | AFFECTED, 1);
             let payload = direct_request(number).abi_encode();
             let avs = self.cluster.operator(1).avs();
@@ -347,12 +343,6 @@ impl Run {
 
     async fn activate(&self, release: Release) {
         activate(&self.cluster, self.cluster.operator(1), release).await;
-    }
-
-    async fn upgrade(&self) {
-        if !self.read(|state| state.rules().has_durable_questions()) {
-            self.agree(|settings| settings.ledger_version += 1).await;
-        }
     }
 
     async fn agree(&self, change: fn(&mut Settings)) {

@@ -2,7 +2,7 @@
 
 use eigenshift_bls::Scheme;
 use eigenshift_env::sim::Dice;
-use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
+use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::crowds::Crowd;
 use crate::batches;
@@ -12,7 +12,7 @@ use crate::slow_service::CallLimits;
 
 /// With this retention, the ledger's quotas are at their minimum.
 pub const MIN_RETENTION: u32 = 16;
-/// More than version 4 lets wait under [`MIN_RETENTION`].
+/// More than [`MIN_RETENTION`].
 const FLOOD_QUESTIONS: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +79,6 @@ pub struct Row {
     /// If set, the logic makes long calls.
     pub call_limits: Option<CallLimits>,
     pub rotation: (Mode, Policy),
-    /// Whether the cluster starts on ledger version 4, and upgrades during the first change.
-    pub upgrades: bool,
     pub changes: [Change; 2],
     pub phase: Phase,
     /// It accompanies the second change.
@@ -152,12 +150,6 @@ impl Change {
             _ => Vec::new(),
         }
     }
-
-    /// Whether its questions still wait when version 4 ends. What version 4 has lost stays lost.
-    pub fn survives_version_4(self) -> bool {
-        matches!(self, Self::Fix(Bug::WorkTraps | Bug::SubmitReverts | Bug::WrongDigest))
-            || (self.bugs().is_empty() && self != Self::Subscription)
-    }
 }
 
 impl Row {
@@ -195,7 +187,6 @@ impl Row {
                 allows_rollback: false,
                 call_limits: None,
                 rotation: (mode, if dice.once_in(2) { Policy::Sticky } else { Policy::AfterTask }),
-                upgrades: dice.once_in(4),
                 changes,
                 phase,
                 fault,
@@ -214,7 +205,7 @@ impl Row {
     /// Whether the row is possible, and all of its questions must be answered.
     fn is_covered(&self) -> bool {
         use Bug::{ClaimsAnswered, SubmitFails, SubmitReverts, SubmitTraps, WrongDigest, WrongResponse};
-        let Manifest { is_cluster_numbered, has_slots, observes, is_off_chain, batch, .. } = self.manifest;
+        let Manifest { is_cluster_numbered, observes, is_off_chain, batch, .. } = self.manifest;
         let has = |change: Change| self.changes.contains(&change);
         let has_bug = |bug: Bug| self.changes.iter().any(|change| change.bugs().contains(&bug));
         let is_attacked = self.fault == Some(Fault::Adversary);
@@ -235,15 +226,12 @@ impl Row {
             has(Change::Subscription) && (!is_cluster_numbered || is_attacked),
             // An operator without its guard counts as malicious, and four operators tolerate only one.
             is_attacked && (has(Change::LostDisk) || has(Change::Rejoin)),
-            // Version 4 evicts questions, and does not retry slots.
-            self.upgrades && (is_flood || has_slots),
         ];
         !exclusions.contains(&true)
     }
 
     pub fn cluster(&self) -> Attack {
         Attack {
-            version: if self.upgrades { 4 } else { LEDGER_VERSION },
             rotation: Some(self.rotation),
             is_scripted: self.is_scripted,
             is_honest: self.fault != Some(Fault::Adversary),

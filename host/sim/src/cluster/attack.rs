@@ -5,7 +5,7 @@ use std::time::Duration;
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::Settings;
-use eigenshift_ledger::settings::{Expiry, LEDGER_VERSION, Mode, Order as Rotate, Policy, RotationSettings};
+use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, RotationSettings};
 use eigenshift_node::{AvsSetup, Logic};
 use eigenshift_types::{Address, Registry};
 
@@ -61,11 +61,9 @@ impl Eq for dyn CustomAvs {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attack {
     pub style: Style,
-    /// The ledger version, unless the registry needs a later one.
-    pub version: u32,
     /// If `None`, it is drawn from the seed.
     pub rotation: Option<(Mode, Policy)>,
-    /// Whether a script chooses the commands. A script uses only commands that this ledger version defends against.
+    /// Whether a script chooses the commands.
     pub is_scripted: bool,
     /// Whether the leader stays honest for the whole run, with one malicious follower. In that case, no question's task expires.
     pub has_honest_leader: bool,
@@ -100,17 +98,15 @@ pub struct Attack {
 }
 
 impl Attack {
-    /// Half of the seeds get the newest ledger version. With more than four operators, some are learners.
+    /// With more than four operators, some are learners.
     pub fn draw(dice: &Dice, operators: u64) -> Self {
         let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
-        let version = [2, 3, 4, 4].get(dice.below(8) as usize).copied().unwrap_or(LEDGER_VERSION);
-        Self { version, is_honest: false, max_voters: if operators > 7 { 7 } else { 4 }, ..Self::honest(style) }
+        Self { is_honest: false, max_voters: if operators > 7 { 7 } else { 4 }, ..Self::honest(style) }
     }
 
     pub const fn honest(style: Style) -> Self {
         Self {
             style,
-            version: LEDGER_VERSION,
             rotation: None,
             is_scripted: false,
             has_honest_leader: false,
@@ -156,7 +152,6 @@ impl Attack {
         let order =
             [Rotate::BlockHash, Rotate::Stake].get(dice.below(6) as usize).copied().filter(|_| !self.is_scripted);
         let mut settings = Settings {
-            ledger_version: self.version,
             rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
             max_open_tasks: if mode == Mode::Assignment { self.capacity } else { 1 },
             max_voters: self.max_voters,

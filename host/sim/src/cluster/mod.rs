@@ -21,7 +21,7 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
-use eigenshift_ledger::settings::{Expiry, LEDGER_VERSION, Mode, Policy, RotationSettings};
+use eigenshift_ledger::settings::{Expiry, Mode, Policy, RotationSettings};
 use eigenshift_ledger::{Member, Settings, State};
 use eigenshift_node::OperatorKeys;
 use eigenshift_node::local::setup;
@@ -357,10 +357,8 @@ impl Cluster {
             }
         };
         let operators = (1..).zip(keys).map(operator).collect();
-        let ledger_version = [2, 4, 3].get((seed % 7) as usize).copied().unwrap_or(LEDGER_VERSION);
-        let settings = match kind {
-            // Seed 0 starts on the oldest version, which the upgrade scenarios need.
-            Kind::Drawn => Settings { ledger_version, ..settings(registry, publisher.address(), &dice) },
+        let mut settings = match kind {
+            Kind::Drawn => settings(registry, publisher.address(), &dice),
             Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
             Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
             Kind::Steady(mode) | Kind::OutboundOnly(mode) => steady(mode, registry, publisher.address(), nodes),
@@ -370,15 +368,13 @@ impl Cluster {
                 Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
             }
         };
-        let mut settings = Settings { ledger_version: settings.ledger_version.max(settings.since()), ..settings };
         pace.adjust(&mut settings);
         if batch.is_some() {
             tracing::info!("{batch:?}");
-            settings.ledger_version = settings.ledger_version.max(4);
             settings.rotation.mode = Mode::Assignment;
             settings.max_open_tasks = settings.max_open_tasks.max(MAX_OPEN_TASKS_WITH_BATCHES);
         }
-        let has_cosigners = seed % 2 == 1 && settings.rules().allows_publisher_thresholds();
+        let has_cosigners = seed % 2 == 1;
         let cosigners = has_cosigners.then(Cosigners::fixed).flatten();
         if let Some(Cosigners { honest, stolen }) = &cosigners {
             settings.publishers.extend([honest.address(), stolen.address()]);

@@ -165,6 +165,14 @@ fn check_cluster(problems: &mut Problems<'_>, file: &LaunchFile) {
     }
 }
 
+impl LaunchFile {
+    /// Returns why no new cluster can have the keys of `[cluster]`. The file of a launched AVS may keep them.
+    pub(crate) fn new_cluster_problem(&self) -> Option<String> {
+        let text = Table::from_iter([("cluster".to_owned(), Value::Table(self.cluster.clone()?))]).to_string();
+        Some(from_str::<Sections>(&text).ok()?.cluster?.check_new().err()?.to_string())
+    }
+}
+
 /// Returns why the bootstrap node would refuse these keys.
 pub(super) fn cluster_problem(file: &LaunchFile, cluster: &Table) -> Option<String> {
     let mut cluster = cluster.clone();
@@ -186,9 +194,6 @@ pub(super) fn cluster_problem(file: &LaunchFile, cluster: &Table) -> Option<Stri
     };
     match config.settings(registry, Curve::Bn254) {
         Err(error) => Some(error.to_string()),
-        Ok(settings) if file.publisher_threshold > 1 && !settings.rules().allows_publisher_thresholds() => {
-            Some("publisher-threshold needs ledger version 5".to_owned())
-        }
         Ok(settings) => contradiction(&settings).map(str::to_owned),
     }
 }

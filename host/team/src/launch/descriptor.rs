@@ -71,7 +71,6 @@ impl Launched {
         let coordinator = eigenlayer
             .and_then(|eigenlayer| eigenlayer.rewards_coordinator)
             .filter(|coordinator| Some(*coordinator) != rewards_coordinator(file.source_chain_id()));
-        // Nodes of release 0.3 read only format 1.
         let format = if threshold.is_some() || coordinator.is_some() { 2 } else { 1 };
         let kind = match file.registry_kind {
             RegistryKind::OperatorSet => "operator-set",

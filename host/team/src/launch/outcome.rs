@@ -206,6 +206,15 @@ mod tests {
     }
 
     #[test]
+    fn a_new_launch_needs_a_cluster_that_can_be_bootstrapped() {
+        let problem = |keys: &str| parse(&format!("{EXAMPLE}[cluster]\n{keys}")).unwrap().new_cluster_problem();
+        for keys in ["expiry-blocks = 50", "expiry = '5m'", "ledger-version = 6"] {
+            assert!(problem(keys).is_some(), "{keys}");
+        }
+        assert_eq!(problem("expiry = '5m'\ndeadline = '1h'"), None);
+    }
+
+    #[test]
     fn a_cluster_whose_answers_the_contract_would_refuse_is_refused() {
         for keys in ["quorums = [0]", "thresholds = [80]", "quorums = [0, 1]\nthresholds = [80, 74]"] {
             assert_eq!(completed(keys).unwrap_err().code(), "launch-cluster-differs", "{keys}");

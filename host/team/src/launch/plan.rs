@@ -20,6 +20,11 @@ const BEACON_CHAIN_STRATEGY: Address = address!("0xbeaC0eeEeeeeEEeEeEEEEeeEEeEee
 const BLOCK_SECONDS: u64 = 12;
 
 pub(super) fn steps(file: &LaunchFile, state: &State, ejected: &BTreeSet<Address>) -> Result<Vec<Step>, TeamError> {
+    if !state.checker.exists()
+        && let Some(problem) = file.new_cluster_problem()
+    {
+        return Err(TeamError::ClusterOutdated(problem));
+    }
     let mut steps = Vec::new();
     if let (Some(eigenlayer), Some(set)) = (&file.eigenlayer, &state.set) {
         check_existing(file, eigenlayer, set)?;

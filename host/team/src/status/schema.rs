@@ -24,7 +24,7 @@ pub struct Structs {
 }
 
 impl Structs {
-    /// `None` for a node of release 0.4, and for a plugin without the base.
+    /// `None` for a plugin without the base.
     pub(super) fn of_plugin(bundles: &BundlesStatus) -> Option<Self> {
         Some(Self { hash: bundles.schema_hash?, fields: bundles.schema_fields.clone() })
     }

@@ -9,7 +9,7 @@ use super::members::Member;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     NotAdmitted,
-    /// The node is unreachable, or runs release 0.5 or earlier.
+    /// The node is unreachable, or has no signed sender.
     Unsigned,
     /// The operator has signed for several senders.
     Ambiguous,

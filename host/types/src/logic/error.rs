@@ -107,13 +107,6 @@ impl CallError {
         matches!(self.blame(), Blame::Node) && !matches!(self, Self::Guest(_))
     }
 
-    /// Former name of [`CallError::is_transient`].
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn may_pass(&self) -> bool {
-        self.is_transient()
-    }
-
     /// Who caused the error.
     #[must_use]
     pub const fn blame(&self) -> Blame {
@@ -223,12 +216,5 @@ impl TransactionError {
             Self::NotGranted { .. } => true,
             Self::Value { table, .. } => *table == "avs.transactions",
         }
-    }
-
-    /// Former name of [`TransactionError::is_operator_policy`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_operators(&self) -> bool {
-        self.is_operator_policy()
     }
 }

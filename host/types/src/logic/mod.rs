@@ -187,7 +187,7 @@ pub struct Subscription {
 pub enum Numbering {
     /// The logic never returns an index.
     Cluster,
-    /// The logic may return indexes below 2^31. From ledger version 5, those that the cluster assigns start there.
+    /// The logic may return indexes below 2^31. Those that the cluster assigns start there.
     Contract,
 }
 

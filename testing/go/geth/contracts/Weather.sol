@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../../../../contracts/Batches.sol";
-import {ICertificateChecker} from "../../../../contracts/ICertificateChecker.sol";
-import {NotesTables} from "../../../../contracts/NotesTables.sol";
+import {Batches} from "../../../../contracts/avs/Batches.sol";
+import {ICertificateChecker} from "../../../../contracts/interfaces/ICertificateChecker.sol";
+import {NotesTables} from "../../../../contracts/avs/NotesTables.sol";
 
 /// @title Asks operators for the temperature at a weather station, and keeps their answers
 /// @notice Anybody may ask, and anybody may bring an answer: the contract checks the operators' signatures.

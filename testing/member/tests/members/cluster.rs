@@ -140,12 +140,6 @@ impl Cluster {
         self.member(operator).kill();
     }
 
-    /// Waits until a node has exited on its own, and returns its log.
-    pub fn refusal(&mut self, operator: u8) -> String {
-        assert_ne!(self.member(operator).process.take().unwrap().exit_code(), Some(0));
-        self.logged(operator)
-    }
-
     pub fn running(&self) -> Vec<u8> {
         self.members.iter().filter(|(_, member)| member.process.is_some()).map(|(operator, _)| *operator).collect()
     }
@@ -295,41 +289,33 @@ impl Cluster {
         .await;
     }
 
-    /// Changes the settings, with the signatures of all members that run, and waits until `knowing` have applied them. The test signs with
+    /// Changes the settings, with the signatures of all members that run, and waits until they have applied them. The test signs with
     /// the nodes' keys, so the delay between two changes does not apply.
-    pub async fn change_settings(&mut self, by: u8, knowing: &[u8], change: impl FnOnce(&mut Settings)) {
+    pub async fn change_settings(&mut self, by: u8, change: impl FnOnce(&mut Settings)) {
         let status = self.status(by).await.unwrap();
         let mut settings = status.settings.unwrap();
         change(&mut settings);
-        // Release 0.1 does not report its revision, so try the next ones in turn.
-        for revision in status.settings_revision + 1..10 {
-            let claim =
-                Claim::Settings { revision, digest: settings.digest() }.approval(status.cluster_id, status.epoch);
-            let sign = |operator: u8| -> Option<(NodeId, NodeSignature)> {
-                let seed = std::fs::read(self.members[&operator].data.join("node.key")).ok()?;
-                let key = NodeKey::from_seed(seed.as_slice().try_into().ok()?);
-                let account = Wallet::from_bytes(&[operator; 32]).ok()?.address();
-                let member = status.members.iter().find(|member| member.operator == account)?;
-                Some((member.node, key.sign(&claim)))
-            };
-            let approvals = self.running().into_iter().filter_map(sign).collect();
-            let command = LedgerCommand::ClusterSettings { settings: Box::new(settings.clone()), revision, approvals };
-            let process = self.member(by).process.as_mut().unwrap().child();
-            writeln!(process.stdin.as_mut().unwrap(), "{}", hex::encode(frame::canonical(&command))).unwrap();
-            let mut answer = String::new();
-            BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut answer).unwrap();
-            // A leader that does not know the new version stops when the members have accepted it.
-            // `None` is the reply to a retry whose first attempt was logged, as happens when leadership moves.
-            if answer.contains("Plain") || answer.trim() == "None" || answer.contains("refused (halted)") {
-                for operator in knowing {
-                    let known = async || self.status(*operator).await?.settings.filter(|now| *now == settings);
-                    self.until(&format!("operator {operator} has the new settings"), known).await;
-                }
-                return;
-            }
-            assert!(answer.contains("revision"), "{answer}");
+        let revision = status.settings_revision + 1;
+        let claim = Claim::Settings { revision, digest: settings.digest() }.approval(status.cluster_id, status.epoch);
+        let sign = |operator: u8| -> Option<(NodeId, NodeSignature)> {
+            let seed = std::fs::read(self.members[&operator].data.join("node.key")).ok()?;
+            let key = NodeKey::from_seed(seed.as_slice().try_into().ok()?);
+            let account = Wallet::from_bytes(&[operator; 32]).ok()?.address();
+            let member = status.members.iter().find(|member| member.operator == account)?;
+            Some((member.node, key.sign(&claim)))
+        };
+        let approvals = self.running().into_iter().filter_map(sign).collect();
+        let command = LedgerCommand::ClusterSettings { settings: Box::new(settings.clone()), revision, approvals };
+        let process = self.member(by).process.as_mut().unwrap().child();
+        writeln!(process.stdin.as_mut().unwrap(), "{}", hex::encode(frame::canonical(&command))).unwrap();
+        let mut answer = String::new();
+        BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut answer).unwrap();
+        // `None` is the reply to a retry whose first attempt was logged, as happens when leadership moves.
+        assert!(answer.contains("Plain") || answer.trim() == "None", "{answer}");
+        for operator in self.running() {
+            let known = async || self.status(operator).await?.settings.filter(|now| *now == settings);
+            self.until(&format!("operator {operator} has the new settings"), known).await;
         }
-        panic!("no revision was right");
     }
 
     /// Checks that no operator has signed two digests for one task.

@@ -166,7 +166,7 @@ async fn of_members() -> BTreeSet<String> {
     let leader = cluster.leader().await;
     // A follower sends its commands to the leader.
     let follower = if leader == 1 { 3 } else { 1 };
-    cluster.change_settings(follower, &[1, 2, 3, 4], |settings| settings.expiry = Expiry::Ms(30_000)).await;
+    cluster.change_settings(follower, |settings| settings.expiry = Expiry::Ms(30_000)).await;
     cluster.rotate(leader).await;
     cluster.answer().await;
     let leader = cluster.leader().await;
@@ -178,12 +178,11 @@ async fn of_members() -> BTreeSet<String> {
     )
 }
 
-/// The messages about join authorizations, observations and settings. The `member` program has only the API of release 0.1, so these need
-/// the `eigenshift` program.
+/// The messages about join authorizations, observations and settings. These need the `eigenshift` program.
 async fn of_operators() -> BTreeSet<String> {
     let seen = Seen::default();
     let mut operators = Operators::new(|port| recording_proxy(port, &seen)).await;
-    operators.start(1, &["--found", "price-oracle"]).await;
+    operators.start(1, &["--bootstrap", "price-oracle"]).await;
     operators.start(2, &[]).await;
     // Operator 2 forwards the join authorization to the leader, which needs the approval of operator 2.
     operators.sign_statement(3);

@@ -29,7 +29,7 @@ impl Operators {
         let permit = alone();
         let testbed = Testbed::start(Anvil::FAST_FINALITY).await;
         let program = releases::program("eigenshift");
-        example::deploy(&program, "develop", testbed.chain_node.url());
+        example::deploy(&program, testbed.chain_node.url());
         testbed.chain_node.set_mining(Mining::EverySecond);
         let nodes = [1, 2, 3].map(|operator| Node::numbered(&program, testbed.folder.path(), operator));
         let operators = Self { nodes, testbed, _alone: permit };
@@ -98,10 +98,10 @@ impl Operators {
     }
 
     pub fn sign_statement(&self, operator: usize) {
-        let said = self.command(operator, &["operator", "statement", "join.json"]);
+        let said = self.command(operator, &["operator", "authorize", "join.json"]);
         let hash: B256 = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
         let signature = wallet(operator).sign_hash(hash).unwrap().to_string();
-        self.command(operator, &["operator", "statement", "join.json", "--signature", &signature]);
+        self.command(operator, &["operator", "authorize", "join.json", "--signature", &signature]);
     }
 
     /// Starts the next operator's node, and waits until it sees all running nodes as healthy voters.

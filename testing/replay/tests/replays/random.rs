@@ -53,7 +53,7 @@ impl Log {
     pub fn new(seed: u64, steps: usize, newest_version: u32) -> Self {
         let mut dice = StdRng::seed_from_u64(seed);
         let publishers = vec![Sim::empty().operators[3].address()];
-        let sim = Sim::with(|settings| {
+        let sim = Sim::from_version_2(|settings| {
             settings.publishers = publishers;
             // The other logs reach that version by upgrades, if at all.
             if newest_version >= 4 && dice.random_ratio(3, 4) {

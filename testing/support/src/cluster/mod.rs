@@ -23,8 +23,8 @@ use eigenshift_ledger::settings::{Expiry, Policy, RotationSettings};
 use eigenshift_ledger::{Command, Phase, Settings, State, Task};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
 use eigenshift_node::{
-    Approval, AvsOptions, AvsSetup, Curve, JoinMode, Logic, Node, NodeError, NodeOptions, OperatorKeys, PluginHost,
-    TransactionOptions,
+    Approval, AvsOptions, AvsSetup, Curve, Deadline, JoinMode, Logic, Node, NodeError, NodeOptions, OperatorKeys,
+    PluginHost, TransactionOptions,
 };
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Compiler, Host, HostOptions};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, NodeId, Outcome, Registry, Service, TaskIndex, U256};
@@ -377,7 +377,11 @@ impl Cluster {
             let mut env = self.env.clone();
             env.clock = self.operators[number].clock.clone().unwrap_or(env.clock);
             let node = Node::start(env, options).await?;
-            let mut setup = self.avs_options(number, logic).await.into();
+            let mut setup: AvsSetup = self.avs_options(number, logic).await.into();
+            // A test that wants retries restores the default expiry.
+            if self.settings.expiry != Settings::new(self.settings.registry).expiry {
+                setup.deadline = Deadline::Expiry;
+            }
             (self.operators[number].setup)(&mut setup);
             let added = node.add(setup).await;
             match added {

@@ -15,9 +15,9 @@ pub fn keys() -> PathBuf {
     root().join("examples/price-oracle/keys")
 }
 
-/// Deploys the contracts, and returns the output. `command` is `devnet`, which earlier releases call `develop`.
-pub fn deploy(program: &Path, command: &str, rpc: &str) -> String {
-    let words = [command, "--rpc", rpc, "--keys", "examples/price-oracle/keys"];
+/// Deploys the contracts, and returns the output.
+pub fn deploy(program: &Path, rpc: &str) -> String {
+    let words = ["devnet", "--rpc", rpc, "--keys", "examples/price-oracle/keys"];
     finish(&mut of_release(program, &root(), words), STEP_TIMEOUT).success()
 }
 

@@ -42,7 +42,7 @@ async fn leaves_the_files_of_a_team() {
 /// Today's program would derive other addresses if its contracts have changed, so it must follow the lock file.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
-async fn mixed_a_launch_since_0_4_is_not_repeated_and_admits_another_operator() {
+async fn mixed_a_launch_of_the_previous_release_is_not_repeated_and_admits_another_operator() {
     let _alone = alone();
     let mut rehearsal = start_with_selected_release().await;
     // Today's `Fees` would count as an upgrade, whose prices the launch sets.

@@ -47,7 +47,7 @@ impl Chain {
     /// Starts a chain with the example's contracts, which `program` deploys. Only the first operator has stake.
     pub fn of_the_example(program: &Path) -> Self {
         let chain = Self::empty();
-        example::deploy(program, "develop", chain.url());
+        example::deploy(program, chain.url());
         // The operators' accounts follow that of the registry's owner.
         for operator in &DEVELOPMENT_ACCOUNTS[2..5] {
             chain.send(example::REGISTRY.parse().unwrap(), &set_stakes_calldata(*operator, &[(0, Stake::from(0))]));

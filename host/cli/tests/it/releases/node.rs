@@ -37,10 +37,10 @@ impl Member {
 
     /// Writes `join.json`, the join authorization with which the node bootstraps its cluster.
     pub fn authorize_join(&self, signer: &Wallet) {
-        let said = self.command(&["operator", "statement", "join.json", "--found"]).success();
+        let said = self.command(&["operator", "authorize", "join.json", "--bootstrap"]).success();
         let hash: B256 = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
         let signature = signer.sign_hash(hash).unwrap().to_string();
-        self.command(&["operator", "statement", "join.json", "--signature", &signature]).success();
+        self.command(&["operator", "authorize", "join.json", "--signature", &signature]).success();
     }
 
     pub fn get(&self, what: &str) -> Value {

@@ -1,7 +1,5 @@
 //! The first operator of the price oracle, and its chain.
 //!
-//! The commands have their old names, because the same code runs the programs of earlier releases.
-//!
 //! The node uses what its release has. From 0.2 on, its plugin observes, and the operator's key is not on the node.
 //! From 0.3 on, it has an application listener.
 
@@ -16,7 +14,6 @@ use eigenshift_testing::releases::{Release, V0_1, V0_2};
 use eigenshift_types::Bundle;
 
 use super::chain::Chain;
-use super::current;
 use super::node::Member;
 
 pub const API_KEY: &str = "test";
@@ -63,14 +60,15 @@ impl Oracle {
         let mut config: toml::Table = text.parse().unwrap();
         let avs = config["avs"][0].as_table_mut().unwrap();
         let name = if release == V0_1 { "price-oracle" } else { "price-oracle-live" };
-        let plugin = unpack_plugin(folder).unwrap_or_else(|| components().join(name));
-        avs["component"] = format!("{}.wasm", plugin.display()).into();
-        avs["manifest"] = format!("{}.avs.toml", plugin.display()).into();
-        // Leaves one upgrade to do. Earlier releases bootstrap on version 2, and do not know the key.
-        if is_from_0_3 || program == current() {
-            let version = i64::from(release.ledger_version - 1).max(2);
+        let stored = unpack_plugin(folder);
+        // A member keeps the key with which it has bootstrapped. Earlier releases do not know it.
+        if is_from_0_3 && stored.is_some() {
+            let version = i64::from(release.ledger_version - 1);
             avs["cluster"].as_table_mut().unwrap().insert("ledger-version".to_owned(), version.into());
         }
+        let plugin = stored.unwrap_or_else(|| components().join(name));
+        avs["component"] = format!("{}.wasm", plugin.display()).into();
+        avs["manifest"] = format!("{}.avs.toml", plugin.display()).into();
         if release != V0_1 {
             avs.remove("operator-key");
             avs.insert("operator".to_owned(), operator().address().to_string().into());
@@ -87,23 +85,18 @@ impl Oracle {
         Self { member, chain, applications }
     }
 
-    /// Bootstraps a cluster on a new chain, lets it complete a task, and raises it to the release's ledger version.
+    /// Bootstraps a cluster on a new chain, lets it complete a task, and leaves a proposal open.
     pub fn bootstrap(program: &Path, release: Release, folder: &Path) -> Self {
         let mut oracle = Self::new(program, release, folder, Chain::of_the_example(program));
-        if release != V0_1 {
-            oracle.member.authorize_join(&operator());
-        }
-        oracle.start(&["--found", "price-oracle"]);
+        oracle.member.authorize_join(&operator());
+        oracle.start(&["--bootstrap", "price-oracle"]);
         oracle.answer("request-0");
-        if release != V0_1 {
-            let member = &oracle.member;
-            member.command(&["cluster", "upgrade"]).success();
-            let is_raised = || member.status()["settings"]["ledger_version"] == release.ledger_version;
-            oracle.until("the ledger version rises", is_raised);
-            // The cooldown after the upgrade keeps this proposal open.
-            member.command(&["cluster", "set", "expiry=5m"]).success();
-            oracle.until_proposal();
-        }
+        let member = &oracle.member;
+        member.command(&["cluster", "set", "retention=1500"]).success();
+        oracle.until("the settings change", || member.status()["settings_revision"] == 1);
+        // The cooldown after that change keeps this proposal open.
+        member.command(&["cluster", "set", "expiry=5m"]).success();
+        oracle.until_proposal();
         oracle
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::ecdsa::{Avs, Plugin};
 use super::node::Member;
-use super::{current, includes, pack, read_json, unpack};
+use super::{current, includes, pack, raise, read_json, unpack};
 
 struct Case {
     archive: &'static str,
@@ -54,7 +54,7 @@ fn hold_batch(avs: &mut Avs) {
     });
 }
 
-fn pick(object: &Value, fields: &[&str]) -> Value {
+pub fn pick(object: &Value, fields: &[&str]) -> Value {
     Value::Object(fields.iter().map(|field| ((*field).to_owned(), object[*field].clone())).collect())
 }
 
@@ -125,10 +125,10 @@ fn completes(release: Release, case: &Case) {
     restore_chains(&avs, folder);
     avs.chain.hold_transactions();
     avs.start(&[]);
-    let before = read_json(&folder.join("state.json"));
+    let mut before = read_json(&folder.join("state.json"));
+    raise(release, &mut before["cluster"]["settings"]);
     // A new leader may still be applying its log.
     avs.member.until(&format!("the node has the state {before:#}"), || includes(&state(&avs.member), &before));
-    assert_eq!(before["cluster"]["settings"]["ledger_version"], release.ledger_version);
     let settings = avs.member.command(&["cluster", "settings", "--toml"]).success();
     assert_eq!(settings.contains("publisher-threshold = 2"), case.plugin.publishers().len() == 2, "{settings}");
     assert_eq!(avs.answers().len(), 2);

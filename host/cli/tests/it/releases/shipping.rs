@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eigenshift_release::{Descriptor, Release as ReleaseFile, Shadow};
 use eigenshift_testing::process::{alone, finish, of_release};
 use eigenshift_testing::registry::{Server, digest};
-use eigenshift_testing::releases::{self, Release, V0_3, V0_4};
+use eigenshift_testing::releases::{self, Release, V0_3, V0_4, V0_5, V0_6};
 use eigenshift_testing::test_each_release;
 use serde_json::Value;
 
@@ -29,8 +29,8 @@ struct Published {
 
 impl Published {
     fn all() -> impl Iterator<Item = Self> {
-        let since = |first: Release, format| first.and_later().map(move |release| Self { release, format });
-        since(V0_3, 1).chain(since(V0_4, 2))
+        let first = [V0_3, V0_4, V0_5, V0_6].map(|release| Self { release, format: 1 });
+        first.into_iter().chain(V0_4.and_later().map(|release| Self { release, format: 2 }))
     }
 
     fn plugin(self) -> Plugin {
@@ -74,9 +74,7 @@ impl Published {
 #[test]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 fn leaves_release_files_and_descriptors() {
-    for format in [1, 2] {
-        Published { release: Release::selected(), format }.freeze();
-    }
+    Published { release: Release::selected(), format: 2 }.freeze();
 }
 
 #[test]

@@ -31,9 +31,6 @@ pub enum BindingsError {
     /// A file that the author wrote has the path of the generated bindings. It is unchanged.
     #[error("{} is not marked as generated: move it, because the bindings are written to this path", .0.display())]
     NotGenerated(PathBuf),
-    /// The contract states an `avsSchemaHash`, which SDKs before release 0.5 do not put into their digests.
-    #[error("{} is too old for `avsSchemaHash`: run `eigenshift plugin update`", .0.display())]
-    OldSdk(PathBuf),
 }
 
 impl BindingsError {
@@ -46,7 +43,6 @@ impl BindingsError {
             Self::Schema(_) => "contract-schema",
             Self::Unsupported(_) => "contract-type-unsupported",
             Self::NotGenerated(_) => "bindings-not-generated",
-            Self::OldSdk(_) => "sdk-too-old",
         }
     }
 }

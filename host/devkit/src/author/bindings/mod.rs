@@ -24,7 +24,7 @@ use std::path::Path;
 use eigenshift_env::files::{file_io_error, read_text};
 use eigenshift_plugin::base::EmbeddedSchema;
 
-use super::template::{Language, SDK_FOLDER, has_sdk_before_0_5};
+use super::template::Language;
 pub use contract_file::{CHECKER, CONTRACT_FILE, ContractFile, SetupTable};
 pub use eigenshift_artifact::{ANSWER, Artifact, ArtifactError};
 pub use error::BindingsError;
@@ -95,9 +95,6 @@ pub struct Synced {
 pub fn sync(folder: &Path, language: Language) -> Result<Option<Synced>, BindingsError> {
     let Some(contract) = ContractFile::read(folder)? else { return Ok(None) };
     let artifact = Artifact::read(&contract.artifact)?;
-    if artifact.schema_hash().is_some() && has_sdk_before_0_5(folder) {
-        return Err(BindingsError::OldSdk(folder.join(SDK_FOLDER)));
-    }
     let (name, text) = generate(&artifact, language)?;
     let path = folder.join(name);
     let old = if path.exists() { read_text(&path, MAX_BINDINGS_BYTES)? } else { String::new() };

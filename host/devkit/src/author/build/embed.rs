@@ -11,9 +11,8 @@ use wasm_encoder::{
 };
 use wasmparser::{BinaryReader, BinaryReaderError};
 
-use super::{AuthorError, COMPONENT, Project, finish, temp_component_path};
+use super::{AuthorError, COMPONENT, finish, temp_component_path};
 use crate::author::bindings::{Artifact, CONTRACT_FILE, embedded_schema};
-use crate::author::template::has_sdk_before_0_5;
 
 /// Magic number, version and layer.
 const HEADER_BYTES: usize = 8;
@@ -26,13 +25,7 @@ pub(super) fn embed(folder: &Path, artifact: &Artifact) -> Result<(), AuthorErro
     let schema = embedded_schema(artifact).filter(|_| folder.join(CONTRACT_FILE).exists());
     if schema.is_some() {
         let report = inspect(&component).map_err(|error| AuthorError::Refused { path: path.clone(), error })?;
-        if !has_sdk_before_0_5(folder) {
-            default_to_agreement(&mut component, &report);
-        } else if may_split(&report) && Project::at(folder).manifest()?.0.agree.is_none() {
-            eprintln!(
-                "warning: operators sign at once, so a value that changes while they ask can split them: set `agree = true` in avs.toml"
-            );
-        }
+        default_to_agreement(&mut component, &report);
     }
     let schema = schema.map(|schema| schema.encode()).unwrap_or_default();
     for (name, text) in [(ERRORS_SECTION, artifact.errors()), (EmbeddedSchema::SECTION, schema)] {
@@ -96,16 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn agreement_is_the_default_only_for_a_new_sdks_respond_that_may_differ() {
+    fn agreement_is_the_default_only_for_a_respond_that_may_differ() {
         let artifact = Artifact::read(&root().join("plugins/flights/rust/contracts/out/FlightDelay.json")).unwrap();
-        for (plugin, has_old_sdk, keys, expected) in [
-            ("flights", false, "imports = ['http']", true),
-            ("flights", false, "imports = ['http']\nagree = false", false),
-            ("flights", false, "imports = []", false),
-            ("flights", true, "imports = ['http']", false),
-            ("flights", true, "imports = ['http']\nagree = true", true),
-            ("squares-avs", false, "imports = ['http']", false),
-            ("classifier", false, "imports = ['http']", false),
+        for (plugin, keys, expected) in [
+            ("flights", "imports = ['http']", true),
+            ("flights", "imports = ['http']\nagree = false", false),
+            ("flights", "imports = []", false),
+            ("squares-avs", "imports = ['http']", false),
+            ("classifier", "imports = ['http']", false),
         ] {
             let project = tempfile::tempdir().unwrap();
             let folder = project.path();
@@ -113,14 +104,11 @@ mod tests {
             std::fs::write(folder.join("avs.toml"), &manifest).unwrap();
             std::fs::write(folder.join(CONTRACT_FILE), "").unwrap();
             std::fs::copy(components().join(format!("{plugin}.wasm")), folder.join(COMPONENT)).unwrap();
-            if has_old_sdk {
-                std::fs::create_dir(folder.join("eigenshift")).unwrap();
-            }
             let build = || embed(folder, &artifact).map(|()| std::fs::read(folder.join(COMPONENT)).unwrap()).unwrap();
             let component = build();
             assert!(component == build(), "a second build changes {plugin}");
             let report = inspect(&component).unwrap();
-            assert_eq!(report.agrees(&Manifest::parse(&manifest).unwrap()), expected, "{plugin} {has_old_sdk} {keys}");
+            assert_eq!(report.agrees(&Manifest::parse(&manifest).unwrap()), expected, "{plugin} {keys}");
             assert_eq!(report.schema, embedded_schema(&artifact));
         }
     }

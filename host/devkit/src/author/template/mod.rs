@@ -19,6 +19,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
+use super::error::AuthorError;
 use super::ruint::Ruint;
 
 /// Programming language of a plugin.
@@ -206,10 +207,16 @@ pub(super) const SDK_FOLDER: &str = "eigenshift";
 /// Names the release that has written the SDK's folder.
 pub(super) const SDK_RELEASE_FILE: &str = "RELEASE";
 
-/// Whether a project's copy of the SDK is older than release 0.5. Such a project keeps the behaviour of its release.
-pub(super) fn has_sdk_before_0_5(project: &Path) -> bool {
+/// Refuses a project whose copy of the SDK is older than release 0.5. A build would silently make its operators agree before they sign.
+pub(super) fn check_sdk_release(project: &Path) -> Result<(), AuthorError> {
     let sdk = project.join(SDK_FOLDER);
-    sdk.is_dir() && !sdk.join(SDK_RELEASE_FILE).exists()
+    // A link leads to a checkout, not to a copy.
+    if sdk.is_dir() && !sdk.is_symlink() && !sdk.join(SDK_RELEASE_FILE).exists() {
+        return Err(AuthorError::OldProject(
+            "this project's SDK is older than release 0.5: run `eigenshift plugin update` of release 0.6 first",
+        ));
+    }
+    Ok(())
 }
 
 /// Whether a file of a template's Rust folder belongs to all languages.

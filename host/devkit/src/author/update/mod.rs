@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use self::plan::{Action, Change, LIBRARY_KIND, Vendored};
+use self::plan::{Action, Change, Vendored};
 use super::bindings::ContractFile;
 use super::error::AuthorError;
 use super::project;
 use super::template::checksums::CHECKSUMS_FILE;
 use super::template::foundry::{LIBRARY_FOLDER, library};
-use super::template::{self, SDK_FOLDER, formatters, has_sdk_before_0_5};
+use super::template::{self, SDK_FOLDER, check_sdk_release, formatters};
 
 #[derive(Args, Debug)]
 pub struct UpdateArgs {
@@ -47,7 +47,7 @@ fn find_sdk(folder: &Path) -> Option<Vendored> {
     let files = template::sdk(language);
     let is_there = files.iter().any(|(path, _)| path.starts_with(SDK_FOLDER) && folder.join(path).exists());
     (is_there && folder.join("avs.toml").exists()).then(|| Vendored {
-        kind: language.folder(),
+        is_library: false,
         root: folder.to_owned(),
         prefix: "",
         checksums: format!("{SDK_FOLDER}/{CHECKSUMS_FILE}"),
@@ -62,7 +62,7 @@ fn find_library(folder: &Path) -> Result<Option<Vendored>, AuthorError> {
     let mut places = std::iter::once((folder, "")).chain(projects);
     let found = places.find(|(root, prefix)| root.join(prefix).join("avs/AvsBase.sol").exists());
     Ok(found.map(|(root, prefix)| Vendored {
-        kind: LIBRARY_KIND,
+        is_library: true,
         root: root.to_owned(),
         prefix,
         checksums: CHECKSUMS_FILE.to_owned(),
@@ -81,14 +81,15 @@ fn missing_settings(folder: &Path) -> Option<Change> {
 pub fn update(args: &UpdateArgs) -> Result<(), AuthorError> {
     let folder = &args.folder;
     let sdk = find_sdk(folder);
+    if sdk.is_some() {
+        check_sdk_release(folder)?;
+    }
     let library = if args.no_library { None } else { find_library(folder)? };
     if sdk.is_none() && library.is_none() {
         project::language(folder)?;
         println!("{} has no copy of the SDK or the library, so there is nothing to update", folder.display());
-        println!("TypeScript and Python projects have an SDK since release 0.4. Older ones build as before");
         return Ok(());
     }
-    let begins_to_agree = sdk.is_some() && has_sdk_before_0_5(folder) && ContractFile::read(folder)?.is_some();
     let plan = |vendored: &Vendored| vendored.plan(args.discard_edits);
     let mut changes = library.as_ref().map(plan).transpose()?.unwrap_or_default();
     let changes_library = changes.iter().any(|change| change.action != Action::Keep);
@@ -127,12 +128,6 @@ pub fn update(args: &UpdateArgs) -> Result<(), AuthorError> {
     }
     if sdk.is_some() {
         println!("- Run `eigenshift plugin build` and `eigenshift plugin test`.");
-    }
-    if begins_to_agree {
-        println!(
-            "- If `respond` uses HTTP or local state, operators now agree before they sign, which nodes of 0.4 refuse."
-        );
-        println!("  Release such a plugin only after your operators have upgraded.");
     }
     Ok(())
 }

@@ -17,18 +17,11 @@ use crate::author::error::AuthorError;
 use crate::author::template::checksums::checksum;
 use crate::author::template::{SDK_RELEASE_FILE, is_sdk};
 
-/// `KIND CHECKSUM PATH` for the files of releases 0.1 to 0.4, which wrote no checksums. It never changes.
-const RELEASED: &str = include_str!("released.txt");
-
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
-
-/// The [`Vendored::kind`] of the Solidity library.
-pub const LIBRARY_KIND: &str = "solidity";
 
 /// A project's copy of an SDK, or of the Solidity library.
 pub struct Vendored {
-    /// Selects lines of [`RELEASED`].
-    pub kind: &'static str,
+    pub is_library: bool,
     /// The folder that the author has named, which may be a link.
     pub root: PathBuf,
     /// The folder in `root` to which the following paths are relative.
@@ -120,14 +113,15 @@ impl Vendored {
     fn originals<'a>(&self, record: Option<&'a str>) -> Result<BTreeMap<&'a str, Vec<&'a str>>, AuthorError> {
         let entries = if let Some(record) = record {
             let path = self.locate(&self.checksums);
-            let invalid = || file_error(&path, "invalid checksums: restore the file, or delete it");
+            let invalid =
+                || file_error(&path, "invalid checksums: restore the file, or delete it and add --discard-edits");
             let (release, entries) = parse(record).ok_or_else(invalid)?;
             if Some(release) > version(env!("CARGO_PKG_VERSION")) {
                 return Err(AuthorError::UpdateFromNewer(path));
             }
             entries
         } else {
-            RELEASED.lines().filter_map(|line| line.strip_prefix(self.kind)?.trim_start().split_once(' ')).collect()
+            Vec::new()
         };
         let mut originals: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (sum, path) in entries {
@@ -156,7 +150,7 @@ impl Vendored {
             known.extend(found.as_deref().filter(|_| name == self.checksums));
             let Some(mut action) = action(found.as_deref(), new.as_deref(), &known) else { continue };
             // An SDK's record has paths in the whole project, so a damaged one could name the author's sources.
-            let is_vendored = self.kind == LIBRARY_KIND || is_sdk(name);
+            let is_vendored = self.is_library || is_sdk(name);
             if discards_edits && is_vendored && matches!(action, Action::Keep | Action::Conflict) {
                 action = Action::Discard;
             }

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
+use eigenshift_testing::releases::PREVIOUS;
 use tempfile::TempDir;
 
 use super::*;
@@ -9,20 +10,24 @@ use crate::author::ruint::Ruint;
 use crate::author::template::checksums::checksum;
 use crate::author::template::{Language, Recipe, Template};
 
-/// A file of the TypeScript SDK that has changed since release 0.4.
+/// A file of the TypeScript SDK that differs in [`old_project`].
 const CHANGED: &str = "eigenshift/src/onchain.ts";
 
-/// Unpacks the projects that a release has created.
-fn released(release: &str) -> TempDir {
+/// Unpacks the projects that the previous release has created.
+fn released() -> TempDir {
     let temp = tempfile::tempdir().unwrap();
-    let archive = eigenshift_testing::root().join(format!("testing/releases/{release}/projects.tar.gz"));
+    let archive = PREVIOUS.frozen().join("projects.tar.gz");
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(temp.path()).status().unwrap().success());
     temp
 }
 
 fn old_project() -> (TempDir, PathBuf) {
-    let temp = released("0.4");
+    let temp = released();
     let folder = temp.path().join("js-onchain-observe");
+    let record = folder.join(SDK_FOLDER).join(CHECKSUMS_FILE);
+    let released_sum = checksum(&fs::read(folder.join(CHANGED)).unwrap());
+    fs::write(&record, fs::read_to_string(&record).unwrap().replace(&released_sum, &checksum(b"old\n"))).unwrap();
+    fs::write(folder.join(CHANGED), "old\n").unwrap();
     (temp, folder)
 }
 
@@ -80,15 +85,23 @@ fn assert_refused(folder: &Path, code: &str) {
 }
 
 #[test]
-fn the_projects_of_every_release_get_exactly_the_vendored_files_of_a_new_one() {
-    for release in eigenshift_testing::releases::RELEASES {
-        let temp = released(release.version);
-        for folder in fs::read_dir(temp.path()).unwrap().map(|entry| entry.unwrap().path()) {
-            let wanted = expected(&folder);
-            update(&args(&folder)).unwrap();
-            assert_files(&folder, &wanted);
-        }
+fn the_projects_of_the_previous_release_get_exactly_the_vendored_files_of_a_new_one() {
+    let temp = released();
+    for folder in fs::read_dir(temp.path()).unwrap().map(|entry| entry.unwrap().path()) {
+        let wanted = expected(&folder);
+        update(&args(&folder)).unwrap();
+        assert_files(&folder, &wanted);
     }
+}
+
+#[test]
+fn a_project_with_an_sdk_before_0_5_or_without_one_is_refused() {
+    let temp = new_project(Language::Python);
+    let folder = temp.path();
+    fs::remove_file(folder.join(SDK_FOLDER).join(template::SDK_RELEASE_FILE)).unwrap();
+    assert_refused(folder, "sdk-too-old");
+    fs::remove_dir_all(folder.join(SDK_FOLDER)).unwrap();
+    assert_eq!(crate::author::python::build(folder).unwrap_err().code(), "sdk-too-old");
 }
 
 #[test]
@@ -182,7 +195,7 @@ fn a_dry_run_writes_nothing_and_the_library_can_stay() {
     let old_library = files(&folder.join(LIBRARY_FOLDER));
     update(&UpdateArgs { no_library: true, ..args(&folder) }).unwrap();
     assert_files(&folder.join(LIBRARY_FOLDER), &old_library);
-    assert!(!has_sdk_before_0_5(&folder));
+    assert_ne!(files(&folder)[CHANGED], before[CHANGED]);
 }
 
 #[test]
@@ -225,15 +238,14 @@ fn nothing_is_written_through_a_link() {
 
 #[test]
 fn another_run_finishes_an_interrupted_one() {
-    let temp = released("0.1");
-    let folder = temp.path().join("rust");
+    let (_temp, folder) = old_project();
+    fs::remove_dir_all(folder.join("lib")).unwrap();
     let wanted = expected(&folder);
     let sdk = find_sdk(&folder).unwrap();
     // Each run makes one change, after an attempt at it that was cut off.
     for left in (1..=sdk.plan(false).unwrap().len()).rev() {
         let changes = sdk.plan(false).unwrap();
         assert_eq!(changes.len(), left);
-        assert_eq!(has_sdk_before_0_5(&folder), left > 1);
         if changes[0].action == Action::Update {
             fs::write(format!("{}.eigenshift-tmp", changes[0].path.display()), "cut o").unwrap();
         }

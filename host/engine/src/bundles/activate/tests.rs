@@ -274,23 +274,11 @@ fn a_raised_publisher_threshold_stops_an_open_proposal() {
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
 }
 
-fn ready_on(version: u32) -> State {
-    let mut state = ready();
-    state.settings.as_mut().unwrap().ledger_version = version;
-    state
-}
-
 #[test]
-fn a_waiting_member_never_refuses_and_reports_each_reason_once_from_version_4() {
+fn a_waiting_member_never_refuses_and_reports_each_reason_once() {
     let waiting = |why: &str| LocalState { waiting: new_waits(why), ..local(&[OLD]) };
     let report = |why: &str| [Action::ReportWaiting(NEW, why.to_owned())];
-    for version in [2, 3] {
-        let mut state = ready_on(version);
-        state.bundle_reports.remove(&NEW);
-        assert_eq!(next(&state, &waiting("no secret")), []);
-        assert_eq!(next(&state, &local(&[OLD, NEW])), [Action::ReportReady(NEW)]);
-    }
-    let mut state = ready_on(4);
+    let mut state = ready();
     assert_eq!(next(&state, &waiting("no secret")), report("no secret"), "it was ready before its restart");
     state.bundle_reports.remove(&NEW);
     state.bundle_reports.entry(NEW).or_default().waiting.insert(ME, "no secret".to_owned());
@@ -305,37 +293,30 @@ fn a_waiting_member_never_refuses_and_reports_each_reason_once_from_version_4() 
 #[test]
 fn a_loaded_bundle_that_is_held_back_is_neither_reported_ready_nor_activated() {
     let held = |local: LocalState| LocalState { waiting: new_waits("another lag"), ..local };
-    let mut state = ready_on(4);
+    let state = ready();
     assert_eq!(next(&state, &held(leading(&[OLD, NEW]))), [Action::ReportWaiting(NEW, "another lag".to_owned())]);
-    state = ready_on(3);
+}
+
+#[test]
+fn a_member_that_refused_may_report_ready() {
+    let mut state = ready();
     state.bundle_reports.remove(&NEW);
-    assert_eq!(next(&state, &held(local(&[OLD, NEW]))), [], "a report would be final");
+    state.bundle_reports.entry(NEW).or_default().refused.insert(ME, "no secret".to_owned());
+    assert_eq!(next(&state, &local(&[OLD, NEW])), [Action::ReportReady(NEW)]);
 }
 
 #[test]
-fn a_member_that_refused_reports_ready_only_from_version_4() {
-    let actions = [3, 4].map(|version| {
-        let mut state = ready_on(version);
-        state.bundle_reports.remove(&NEW);
-        state.bundle_reports.entry(NEW).or_default().refused.insert(ME, "no secret".to_owned());
-        next(&state, &local(&[OLD, NEW]))
-    });
-    assert_eq!(actions, [vec![], vec![Action::ReportReady(NEW)]]);
-}
-
-#[test]
-fn from_version_4_the_leader_activates_without_a_member_that_is_down_unless_a_rollback_is_due() {
+fn the_leader_activates_without_a_member_that_is_down_unless_a_rollback_is_due() {
     let former = B256::repeat_byte(3);
     let leader = leading(&[former, OLD, NEW]);
-    let one_unready = |version, is_down| {
-        let mut state = ready_on(version);
+    let one_unready = |is_down| {
+        let mut state = ready();
         let last = state.bundle_reports.get_mut(&NEW).unwrap().ready.pop_last().unwrap();
         state.members.get_mut(&last).unwrap().down = is_down;
         state
     };
-    assert_eq!(leaders_action(&one_unready(3, true), &leader), None);
-    assert_eq!(leaders_action(&one_unready(4, false), &leader), None);
-    let mut state = one_unready(4, true);
+    assert_eq!(leaders_action(&one_unready(false), &leader), None);
+    let mut state = one_unready(true);
     assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(NEW)));
     state.former_bundles.push_back(former);
     report_failures(&mut state);
@@ -349,12 +330,10 @@ fn report_failures(state: &mut State) {
 }
 
 #[test]
-fn version_5_rolls_back_only_during_the_trial_and_on_current_reports() {
+fn the_leader_rolls_back_only_during_the_trial_and_on_current_reports() {
     let former = B256::repeat_byte(3);
-    for (version, is_trial_open, unix_ms, rolls_back) in
-        [(5, true, 0, true), (5, false, 0, false), (5, true, u64::MAX, false), (4, false, u64::MAX, true)]
-    {
-        let mut state = ready_on(version);
+    for (is_trial_open, unix_ms, rolls_back) in [(true, 0, true), (false, 0, false), (true, u64::MAX, false)] {
+        let mut state = ready();
         state.proposals.clear();
         state.former_bundles.push_back(former);
         report_failures(&mut state);

@@ -8,7 +8,7 @@ const OWN: NodeId = NodeId(0);
 /// What one of four operators with equal stakes says. The first is this node's.
 #[derive(Clone, Copy)]
 enum Says {
-    /// Like a node of release 0.3.
+    /// It does not reply.
     Nothing,
     Working,
     Signed,

@@ -304,7 +304,6 @@ fn health(lines: &mut Lines) {
     lines.exchange::<messages::Head>(&empty, &[BLOCK.number]);
     lines.exchange::<messages::Time>(&empty, &[TIME_MS]);
 
-    // Release 0.3 compares most of these replies byte by byte, so even added whitespace would break it.
     let verdicts = [true, false];
     lines.exchange::<messages::Reaches>(&[NODE], &verdicts);
     lines.exchange::<messages::Opposes>(&[NODE], &verdicts);
@@ -435,12 +434,10 @@ fn refusals(lines: &mut Lines) {
         JoinError::BadSignature,
         JoinError::BadProof,
         JoinError::OldStatement("reason"),
-        JoinError::OldMembers(reason()),
         JoinError::StaleBlock(BLOCK),
         JoinError::NotRegistered,
         JoinError::BadUrl(reason()),
         JoinError::Unreachable { url: String::new(), why: reason() },
-        JoinError::OutboundOnlyTooEarly(3),
         JoinError::LastReachableVoter,
         JoinError::OtherUrl(reason()),
         JoinError::UnknownMember(NODE),

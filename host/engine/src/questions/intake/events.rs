@@ -23,8 +23,8 @@ use crate::health::{ChainRead, Health};
 use crate::questions::backlog::Backlog;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::questions::intake::retry_delay;
-use crate::questions::legacy::{self, PrunedWait, window_floor};
 use crate::questions::state::Report;
+use crate::questions::window::window_floor;
 use crate::questions::{Queue, cursor};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{Firing, TriggerError, Triggered};
@@ -32,7 +32,7 @@ use crate::tasks::errors::StepError;
 use crate::tasks::observe::schedule::MAX_GATHERS;
 use crate::tasks::sources::assess::ALREADY_ANSWERED;
 use crate::tasks::sources::feeds::feed_of;
-use crate::telemetry::counters::{Counter, Counters};
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
 /// Interval at which skipped blocks are requested again.
@@ -52,16 +52,7 @@ struct WaitingEvent {
     next_try: Duration,
     /// Why the last attempt failed. None during the first attempt.
     why: Option<TriggerError>,
-    /// Whether the leader is currently gathering observations for a retry.
-    is_gathering: bool,
     backoff: Backoff,
-}
-
-impl WaitingEvent {
-    /// Only the [`legacy`] intake keeps such events in memory.
-    const fn is_unobserved(&self) -> bool {
-        matches!(self.why, Some(TriggerError::NotObserved(_)))
-    }
 }
 
 /// What to do after an attempt to create an event's task.
@@ -108,7 +99,6 @@ pub(crate) struct Events {
     /// When that block is tried again (monotonic).
     next_probe: Duration,
     next_cursor_attempt: Duration,
-    pruned_wait: PrunedWait,
     /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
@@ -137,7 +127,6 @@ impl Events {
             last_pruned: None,
             next_probe: Duration::ZERO,
             next_cursor_attempt: Duration::ZERO,
-            pruned_wait: PrunedWait::default(),
             ignored: BTreeSet::new(),
             waiting: BTreeMap::new(),
             failures: Failures::new(Counter::EventScanFailure, "events not read yet"),
@@ -146,15 +135,15 @@ impl Events {
     }
 
     /// Notes that this node leads in `term`.
-    pub fn lead(&mut self, ctx: &AvsContext, health: &Health, backlog: &Backlog, term: u64) {
+    pub fn lead(&mut self, health: &Health, backlog: &Backlog, term: u64) {
         if std::mem::replace(&mut self.term, term) == term {
             return;
         }
         let first_unread = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
         self.withheld = backlog.oldest_withheld(self.chain_id).filter(|block| *block < first_unread);
-        // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. This matters under
+        // The ledger shows when other leaders have released an event, so a new term needs no rewind. This matters under
         // load, when the leader may change after every task.
-        self.must_rewind |= self.withheld.is_some() || !ctx.rules().has_question_queue();
+        self.must_rewind |= self.withheld.is_some();
         health.record_read(self.chain_id.map_or(ChainRead::Events, ChainRead::Source), None);
     }
 
@@ -167,7 +156,7 @@ impl Events {
     /// After an activation, offers the new bundle every event from the ledger's cursor on that has no record.
     fn follow_activation(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) {
         let activations = ctx.ledger.read(|state| state.activations);
-        if std::mem::replace(&mut self.activations, activations) != activations && ctx.rules().has_question_queue() {
+        if std::mem::replace(&mut self.activations, activations) != activations {
             creator.forget_events();
             self.queue.report(Report::Read(self.chain_id, Position::default()));
             self.ignored.clear();
@@ -196,7 +185,7 @@ impl Events {
             known => {
                 // The rest of the page was read with other filters.
                 self.must_rewind |= known.is_some();
-                feed_of(ctx, logic.as_ref(), self.chain_id).await?
+                feed_of(logic.as_ref(), self.chain_id).await?
             }
         };
         self.feed = Some((digest, feed.clone()));
@@ -215,7 +204,7 @@ impl Events {
         }
         let is_new_page = self.unread.is_empty();
         let has_more = !is_new_page || self.read(ctx, &feed).await?;
-        if is_new_page && ctx.rules().allows_groups() {
+        if is_new_page {
             self.read_ahead(ctx, creator, 0);
         }
         let delay = self.create_tasks(ctx, creator).await;
@@ -252,18 +241,13 @@ impl Events {
         let newest = feed.readable(&*ctx.chain, confirmed).await?;
         let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
         let pace = ctx.chain.pace();
-        // Without a queue, the ledger does not record dropped events, so a longer rescan would revive those of an earlier leader.
-        let rescan = if ctx.rules().has_question_queue() { RESCAN.blocks(pace) } else { OVERLAP };
         let first = |state: &State| state.queue.cursor.unwrap_or_default().max(Position::start_of(state.start_block()));
-        let repeated = Position::start_of(self.cursor.saturating_sub(rescan).max(self.repeat_from));
+        let repeated = Position::start_of(self.cursor.saturating_sub(RESCAN.blocks(pace)).max(self.repeat_from));
         let from = repeated.max(ctx.ledger.read(first)).max(window_floor(ctx).await?);
         if from.block > newest {
             return Ok(false);
         }
         let page = self.pager.read_retained(&*ctx.chain, feed, from, newest).await?;
-        if !ctx.rules().has_question_queue() {
-            self.pruned_wait.check(ctx, page.last_pruned, self.cursor)?;
-        }
         if let Some(last) = page.last_pruned {
             // Blocks of the overlap have been read before.
             if last >= self.cursor {
@@ -302,42 +286,26 @@ impl Events {
     }
 
     /// Whether an event in `block` may get its task before the waiting events do.
-    fn may_overtake(&mut self, ctx: &AvsContext, block: u64) -> bool {
-        let unobserved: Vec<_> =
-            self.waiting.values().filter(|waiting| waiting.is_unobserved()).map(|waiting| waiting.event.id).collect();
-        let others = self.waiting.len() - unobserved.len();
-        if let Some(oldest) = legacy::excess_unobserved(&unobserved)
-            && let Some(WaitingEvent { why: Some(why), .. }) = self.waiting.remove(&oldest)
-        {
-            self.drop_event(&ctx.counters, oldest, &why);
-        }
+    fn may_overtake(&self, ctx: &AvsContext, block: u64) -> bool {
         if observes_slowly(ctx) && ctx.ledger.read(|state| state.queue.cursor.is_some()) {
             let capacity = ctx.active_logic().map_or(0, |logic| logic.long_call_capacity());
-            return others < capacity.clamp(MAX_WAITING, MAX_GATHERS);
+            return self.waiting.len() < capacity.clamp(MAX_WAITING, MAX_GATHERS);
         }
         // The next leader rescans only `OVERLAP` blocks before the last event that has a task.
         let would_lose =
             |(id, waiting): (&QuestionId, &WaitingEvent)| waiting.why.is_none() && id.position.block + OVERLAP < block;
-        others < MAX_WAITING && !self.waiting.iter().any(would_lose)
+        self.waiting.len() < MAX_WAITING && !self.waiting.iter().any(would_lose)
     }
 
     fn until_next_try(&self, now: Duration) -> Option<Duration> {
-        self.next_tries().iter().map(|(at, _)| at.saturating_sub(now)).min()
-    }
-
-    /// The waiting events that are eligible for a retry, each with the time of its next attempt.
-    fn next_tries(&self) -> Vec<(Duration, QuestionId)> {
-        let (unobserved, others): (Vec<_>, Vec<_>) =
-            self.waiting.iter().partition(|(_, waiting)| waiting.is_unobserved());
-        let unobserved = unobserved.into_iter().map(|(id, waiting)| (waiting.is_gathering, waiting.next_try, *id));
-        let others = others.into_iter().map(|(id, waiting)| (waiting.next_try, *id));
-        others.chain(legacy::next_retries(unobserved.collect())).collect()
+        self.waiting.values().map(|waiting| waiting.next_try.saturating_sub(now)).min()
     }
 
     /// Retries the waiting events that are due. Returns a delay if no event can get a task now.
     async fn retry_waiting(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
         let now = ctx.now();
-        for (_, id) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
+        let due = self.waiting.iter().filter(|(_, waiting)| waiting.next_try <= now).map(|(id, _)| *id);
+        for id in Vec::from_iter(due) {
             let mut waiting = self.waiting.remove(&id)?;
             let next = if !self.is_new(ctx, &id) {
                 NextStep::Done
@@ -349,17 +317,12 @@ impl Events {
                 let created = creator.create(ctx, firing).await;
                 self.next_step(ctx, creator, &mut waiting, created).await
             };
-            waiting.is_gathering = matches!(next, NextStep::Gathering);
             match next {
                 NextStep::Done => continue,
                 NextStep::Blocked(delay) => {
                     self.waiting_for_capacity = Some(id.position);
                     self.waiting.insert(id, waiting);
                     return Some(delay);
-                }
-                NextStep::Later(_, why) if legacy::has_timed_out(ctx, &id, waiting.since).await => {
-                    self.drop_event(&ctx.counters, id, &why);
-                    continue;
                 }
                 NextStep::Later(delay, why) => {
                     waiting.next_try = now + delay;
@@ -370,13 +333,6 @@ impl Events {
             self.waiting.insert(id, waiting);
         }
         None
-    }
-
-    fn drop_event(&mut self, counters: &Counters, id: QuestionId, why: &TriggerError) {
-        counters.add(Counter::EventDropped, why.code());
-        counters.add(Counter::Question, if is_rejection(why) { "rejected" } else { "deadline" });
-        tracing::warn!(block = id.position.block, tx = %id.tx, "event dropped: {why}");
-        self.ignored.insert(id);
     }
 
     /// Counts a failed scan, and returns the delay until the next scan.
@@ -398,14 +354,9 @@ impl Events {
         let oldest_waiting_block =
             self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
-        self.cursor = if ctx.rules().has_question_queue() {
-            let read = if releases == self.releases { read.min(last_final).min(oldest_waiting_block) } else { 0 };
-            self.repeat_from = cursor::first_open(ctx).await?.block;
-            read.max(self.repeat_from)
-        } else {
-            self.repeat_from = 0;
-            legacy::first_unread(ctx, read).min(last_final).min(oldest_waiting_block)
-        };
+        let read = if releases == self.releases { read.min(last_final).min(oldest_waiting_block) } else { 0 };
+        self.repeat_from = cursor::first_open(ctx).await?.block;
+        self.cursor = read.max(self.repeat_from);
         self.must_rewind = false;
         self.withheld = None;
         self.releases = releases;
@@ -448,15 +399,8 @@ impl Events {
         // Here, `InvalidTask` can only come from the operators that were asked for observations. The voters must confirm the rejection with
         // those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
-        // Listing the event closes it. Without durable questions, that would hide it from the next bundle.
-        if is_dropped && ctx.rules().has_durable_questions() {
+        if is_dropped {
             ctx.counters.add(Counter::EventDropped, error.code());
-        } else if !ctx.rules().has_question_queue() || is_dropped {
-            let Some(delay) = delay else {
-                self.drop_event(&ctx.counters, id, &error);
-                return NextStep::Done;
-            };
-            return NextStep::Later(delay, error);
         }
         // Retry a brief failure locally, instead of deferring the question with a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
@@ -477,9 +421,4 @@ impl Events {
 
 fn observes_slowly(ctx: &AvsContext) -> bool {
     !ctx.observe_time(ctx.ledger.read(|state| state.bundle)).is_zero()
-}
-
-/// Whether the plugin rejects an event, or fails on it permanently.
-const fn is_rejection(error: &TriggerError) -> bool {
-    matches!(error, TriggerError::Plugin(error) if !error.is_transient())
 }

@@ -65,7 +65,7 @@ pub(crate) async fn run(sources: TriggerSources) {
             // An idle follower's head may be too old for a timer's task.
             ctx.refresh_head().await;
         }
-        events.lead(ctx, health, &backlog, term);
+        events.lead(health, &backlog, term);
         if reorgs.has_changed().unwrap_or_default() {
             reorgs.mark_unchanged();
             events.on_reorg();

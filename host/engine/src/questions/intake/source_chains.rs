@@ -48,7 +48,7 @@ async fn scan(sources: &TriggerSources, chain_id: u64) {
     let mut next_comparison = Duration::ZERO;
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
-        events.lead(ctx, health, backlog, term);
+        events.lead(health, backlog, term);
         if reorgs.has_changed().unwrap_or_default() {
             reorgs.mark_unchanged();
             events.on_reorg();

@@ -37,12 +37,8 @@ async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
 /// Like [`free_timers`], for a block schedule. `horizon` is the last block that an honest leader can have seen.
 async fn free_blocks(ctx: &AvsContext, health: &Health, name: &str, horizon: u64) {
     let is_early = |start: u64| horizon < start && start < MIN_SLOT_TIME_MS;
-    // Before version 4, the command would also free the slots of all other timers.
     let has_early_slot = |state: &State| {
-        state.rules().tracks_timer_slots()
-            && state
-                .used_triggers()
-                .any(|trigger| trigger.slot_of(name).is_some_and(is_early) && may_free(state, trigger))
+        state.used_triggers().any(|trigger| trigger.slot_of(name).is_some_and(is_early) && may_free(state, trigger))
     };
     if ctx.ledger.read(has_early_slot) && !health.is_behind().await {
         free_slots_after(ctx, horizon).await;

@@ -258,9 +258,8 @@ fn a_new_questions_retry_does_not_wait_behind_an_outage_of_others() {
 
 #[test]
 fn retries_get_half_of_the_capacity_and_a_quarter_while_new_questions_wait() {
-    for (version, is_contested, expected) in [(5, false, 4), (5, true, 2), (4, true, 1)] {
+    for (is_contested, expected) in [(false, 4), (true, 2)] {
         let mut node = Node { is_contested, ..Node::new(100) };
-        node.settings().ledger_version = version;
         node.settings().max_open_tasks = 8;
         assert_eq!([0, 5].map(|now| node.starts(now).len()), [0, expected]);
     }

@@ -61,7 +61,7 @@ pub(super) async fn examine(
     let head = reader.head;
     let (start, cursor, sweeps) = ctx.ledger.read(|state| {
         let start = Position::start_of(state.start_block());
-        let sweeps = state.rules().sweeps_on_activation() && state.deadline_ms().is_some();
+        let sweeps = state.deadline_ms().is_some();
         (start, state.queue.cursor.unwrap_or(start), sweeps)
     });
     let mut suspects = Vec::new();

@@ -29,10 +29,9 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The floor below which the cluster needs no more signatures. None before ledger version 4, because on those versions a task may be
-    /// created again for an old event.
+    /// The floor below which the cluster needs no more signatures.
     #[must_use]
-    pub fn of(state: &State) -> Option<Self> {
+    pub fn of(state: &State) -> Self {
         let (events, others): (Vec<_>, Vec<_>) =
             state.tasks.values().partition(|task| QuestionId::of_task(task).is_some());
         let blocks = events.iter().map(|task| task.spec.reference_block.number);
@@ -42,10 +41,10 @@ impl Floor {
         let declined = durable.declined.keys().take(1).filter(|_| state.deadline_ms().is_some());
         let reopened = declined.map(|id| id.position).chain(durable.floor);
         let blocks = blocks.chain(reopened.map(|position| position.block));
-        (state.rules().has_question_queue()).then(|| Self {
+        Self {
             index: others.iter().map(|task| state.unflagged(task.spec.index)).fold(state.index_floor, TaskIndex::min),
             block: blocks.fold(state.queue.cursor.map_or(0, |cursor| cursor.block), u64::min),
-        })
+        }
     }
 
     const fn covers(self, task: &GuardedTask) -> bool {
@@ -78,6 +77,13 @@ impl Guard {
         let is_covered = self.floor(write, FLOOR_PREFIX)?.covers(task)
             || (is_flagged(task) && self.floor(write, FLAGGED_FLOOR_PREFIX)?.covers(task));
         if is_covered { Err(GuardError::Pruned) } else { Ok(()) }
+    }
+
+    /// Deletes the bindings, locks, floors and terms, whose keys begin with 0xff. Without its count of writes, the guard would look reverted.
+    #[cfg(feature = "byzantine")]
+    pub(crate) fn keep_only_responses(&self) -> Result<(), GuardError> {
+        let database = self.database.get().ok_or(GuardError::Closed)?;
+        database.write(|write| delete(write, false, b"\xff", |rest, _| (rest != b"writes").then_some(())).map(|_| None))
     }
 
     /// Deletes records below `wanted`, and returns their number. Call it repeatedly until it returns zero.

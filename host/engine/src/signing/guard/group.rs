@@ -18,7 +18,7 @@ pub(super) struct Write {
     pub task: GuardedTask,
     pub responses: Vec<SignedResponse>,
     pub dropped: Vec<BlockRef>,
-    /// None before ledger version 5.
+    /// None locks nothing.
     pub answer: Option<Answer>,
     /// The span of the audit log's lines.
     pub span: Span,

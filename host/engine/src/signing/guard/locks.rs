@@ -1,4 +1,4 @@
-//! Locks: from ledger version 5, an operator's first signature fixes its answer to a question, across attempts.
+//! Locks: an operator's first signature fixes its answer to a question, across attempts.
 //!
 //! A *message* is the plugin's digest, before the signing domain is applied. The code marks where it enforces each rule:
 //! 1. An operator without a lock signs the answer of the attempt's bundle, and locks it in the same write.
@@ -65,7 +65,7 @@ pub(crate) struct Lock {
     /// The bundle that gave the answer. None if the answer predates ledger version 5.
     pub bundle: Option<B256>,
     pub messages: Vec<(ResponseKey, B256)>,
-    /// See [`Answer::request`]. Release 0.5 neither writes nor reads it.
+    /// See [`Answer::request`]. Locks of release 0.5 lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<Bytes>,
 }
@@ -263,6 +263,32 @@ impl Guard {
         let lock =
             Lock { index: question.task.index, reference_block: question.reference_block, bundle, messages, request };
         Ok((self.write_entry(write, question, Some(lock), Permit { answers_again: false, ..stored.permit })?, replaces))
+    }
+
+    /// Releases 0.1 and 0.2 stored a response without its trigger, so it looks like the answer to another question. Binds such responses
+    /// under the attempt's index and block to its question, unless another question owns them. No other write may run meanwhile.
+    pub(crate) fn bind_old_responses(&self, question: &Question) -> Result<(), GuardError> {
+        let task = question.task;
+        let stored = self.stored(question)?;
+        if stored.index.is_some() || stored.foreign.is_empty() || self.is_claimed(&task, &stored.foreign)? {
+            return Ok(());
+        }
+        self.write_counted(|write| Ok(Some(self.add_trigger(write, &task, &stored.foreign)?.into_iter().collect())))
+    }
+
+    /// Whether a trigger's binding or a lock accounts for these responses to `task`. Reads all of them.
+    fn is_claimed(&self, task: &GuardedTask, responses: &[SignedResponse]) -> Result<bool, GuardError> {
+        let database = self.database.get().ok_or(GuardError::Closed)?;
+        let signed = database.begin_read().map_err(storage)?.open_table(SIGNED).map_err(storage)?;
+        let bindings = records(&signed, &self.trigger_prefix(), |_, record| {
+            let (index, digest): (TaskIndex, B256) = frame::decode(VERSION, record, MAX_RECORD_BYTES)?;
+            Ok(index == task.index && responses.iter().any(|response| response.digest == digest))
+        })?;
+        let locks = records(&signed, &self.lock_prefix(), |_, record| {
+            let entry: Entry = frame::decode(VERSION, record, MAX_RECORD_BYTES)?;
+            Ok(entry.lock.is_some() && (entry.index, entry.event_block) == (task.index, task.event_block))
+        })?;
+        Ok(bindings.contains(&true) || locks.contains(&true))
     }
 
     /// Durably adds `granted` to the permits of all these questions, or of none.

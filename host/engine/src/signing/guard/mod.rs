@@ -39,7 +39,7 @@ pub use floor::Floor;
 use group::{Group, Write};
 
 /// Responses to tasks without an event. Keys that begin with [`TRIGGER_PREFIX`] map each event and timer slot to its task. Both share one
-/// table so that release 0.2 can replay the journal.
+/// table, because a journal record names one of two.
 const SIGNED: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed");
 /// Responses to tasks that contract events created.
 const SIGNED_BY_BLOCK: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed by block");
@@ -326,15 +326,6 @@ impl Guard {
 
     fn trigger_key(&self, trigger: B256) -> Vec<u8> {
         [&self.trigger_prefix(), trigger.as_slice()].concat()
-    }
-
-    /// If this operator has already responded to the event or timer slot of `task` under another task index, returns that index.
-    pub fn other_task(&self, task: GuardedTask) -> Result<Option<TaskIndex>, GuardError> {
-        let Some(trigger) = task.trigger else { return Ok(None) };
-        let database = self.database.get().ok_or(GuardError::Closed)?;
-        let read = database.begin_read().map_err(storage)?;
-        let binding = read_trigger_binding(&read.open_table(SIGNED).map_err(storage)?, &self.trigger_key(trigger))?;
-        Ok(binding.map(|(index, _)| index).filter(|index| *index != task.index))
     }
 
     /// The event blocks of all tasks with this index to which this operator has responded.

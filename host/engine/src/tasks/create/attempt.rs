@@ -1,4 +1,4 @@
-//! Proposes and approves the later attempts of a question. Requires ledger version 5.
+//! Proposes and approves the later attempts of a question.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ impl TaskCreator {
         }
         let index = spec.index;
         let mut approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
-        // Voters of 0.5 approve only the kept observations, and so does a voter that has learned of a signature.
+        // A voter that has learned of a signature approves only the kept observations.
         if let Some(request) = kept_request.filter(|_| approvals.is_err()) {
             attempt.create.spec.request = request;
             approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
@@ -156,7 +156,7 @@ impl TaskCreator {
             }
             if own.needs_index {
                 let is_numbered = ClusterView::new(ctx).has_undeclared_indexes(logic.as_ref(), trigger).await;
-                let flag = cluster_flag(ctx.rules(), logic.as_ref(), trigger, is_numbered).await?;
+                let flag = cluster_flag(logic.as_ref(), trigger, is_numbered).await?;
                 let is_unused = ctx.ledger.read(|state| {
                     let number = state.unflagged(spec.index);
                     (state.index_floor..state.next_index.saturating_add(MAX_INDEX_STEP)).contains(&number)

@@ -48,7 +48,7 @@ pub(super) fn batch_size(logic: &dyn Callbacks, settings: &Settings) -> u32 {
 impl TaskCreator {
     pub(super) async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
         let is_numbered = ClusterView::new(&self.ctx).has_undeclared_indexes(logic, id).await;
-        let flag = cluster_flag(self.ctx.rules(), logic, id, is_numbered).await.map_err(TriggerError::Plugin)?;
+        let flag = cluster_flag(logic, id, is_numbered).await.map_err(TriggerError::Plugin)?;
         let mut next = self.next_index.lock();
         let index = self.ctx.ledger.read(|state| state.free_index(*next));
         *next = index.saturating_add(1);

@@ -242,6 +242,9 @@ impl TaskCreator {
     pub async fn draft(&self, firing: Firing, timeout: Duration) -> Result<Drafted, TriggerError> {
         let id = firing.id.clone();
         let block = firing.block;
+        if !self.ctx.rules().is_runnable() {
+            return Err(TriggerError::not_now(crate::rpc::requests::OLD_LEDGER));
+        }
         let drafted = self.try_draft(firing, timeout).await;
         if !matches!(drafted, Ok(Drafted::Task(_))) {
             self.record(&id, block, drafted.as_ref().err());
@@ -290,7 +293,7 @@ impl TaskCreator {
         let operators = prepared.as_mut().and_then(|prepared| prepared.operators.take());
         let failed = |error: CallError| {
             self.ctx.suspect_trigger(id, block.number, &error);
-            if error.blame() == Blame::Plugin && self.ctx.rules().has_durable_questions() {
+            if error.blame() == Blame::Plugin {
                 self.ctx.refusals.note_under(logic.bundle_digest(), id, Some(&error), self.ctx.now());
             }
             TriggerError::Plugin(error)

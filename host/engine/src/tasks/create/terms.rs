@@ -46,7 +46,7 @@ pub(super) struct Terms {
     /// Whether the leader must add new observations to the request.
     pub needs_observations: bool,
     /// The request without observations, if new ones should replace those that `attempt` keeps from a former bundle.
-    /// Voters approve either, because a leader of 0.5 proposes only the kept ones.
+    /// Voters approve either, because the leader falls back to the kept ones.
     pub renewable_request: Option<Bytes>,
     /// Whether the former task is gone. Observations that an operator has signed then [replace new ones](crate::tasks::observe::parked).
     pub is_parked: bool,
@@ -287,8 +287,7 @@ async fn bind(
     // A contract may have assigned an index that this cluster must not use.
     let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| former.index < first);
     let is_numbered = ClusterView::new(ctx).has_undeclared_indexes(active, trigger).await;
-    let is_contracts =
-        !may_assign(ctx.rules(), active, trigger, former.index, is_numbered).await.map_err(call_failed)?;
+    let is_contracts = !may_assign(active, trigger, former.index, is_numbered).await.map_err(call_failed)?;
     let needs_index = new.index.is_none() && (is_inherited || is_contracts || is_displaced(ctx, former, &spec).await);
     let task = Task {
         spec,

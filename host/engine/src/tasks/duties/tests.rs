@@ -67,30 +67,6 @@ fn a_node_that_has_not_caught_up_skips_only_responding() {
 }
 
 #[test]
-fn without_locks_a_node_responds_only_to_tasks_created_after_it_joined() {
-    let mut sim = Sim::with(|settings| {
-        settings.ledger_version = 4;
-        settings.rotation.mode = Mode::Assignment;
-        settings.max_open_tasks = 8;
-    });
-    let tasks =
-        |state: &State, node| Nodes::default().duties(state, node).respond.keys().map(|id| id.0).collect::<Vec<_>>();
-    sim.log_as(0, &sim.create(0, false));
-    assert_eq!(tasks(sim.state(), sim.operators[3].node), [0]);
-    // The operator lost its disk, and joins again.
-    sim.log_as(0, &sim.remove(3));
-    assert!(tasks(sim.state(), sim.operators[3].node).is_empty());
-    let join = sim.add(sim.join(3, B256::repeat_byte(9)));
-    let node = NodeId(sim.index + 1);
-    sim.log_as(0, &join);
-    assert!(tasks(sim.state(), node).is_empty());
-    sim.log_as(0, &sim.create(1, false));
-    let mut state = sim.state().clone();
-    state.tasks.get_mut(&0).unwrap().created_at = sim.index;
-    assert_eq!(tasks(&state, node), [1], "even if an older one restarts after a reorg");
-}
-
-#[test]
 fn reassignment_moves_the_duties_but_keeps_the_task_age() {
     let (mut sim, aggregator, other) = with_task(true);
     let mut nodes = Nodes { second: 10, ..Nodes::default() };

@@ -24,8 +24,7 @@ pub(crate) async fn carry_over(
     spec: &TaskSpec,
     set: &Arc<OperatorSet>,
 ) -> Result<Option<Bytes>, NoResponse> {
-    let rules = ctx.rules();
-    let Some(Observed { entries, .. }) = Observed::decode_under(old_request, rules) else { return Ok(None) };
+    let Some(Observed { entries, .. }) = Observed::decode(old_request) else { return Ok(None) };
     let mut authors = ctx.credentials();
     authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
     let superseded = ctx.authority.pin_joins(&authors).await?;
@@ -53,7 +52,7 @@ pub(crate) async fn carry_over(
     let times = || observed.entries.iter().map(|entry| entry.given.at);
     check.now = times().min().zip(times().max()).map(|(oldest, newest)| oldest.midpoint(newest));
     let Ok(bundle) = authority.observing_bundle(check, &observed).await? else { return Ok(None) };
-    if authority.is_outdated(bundle, spec, observer, &claims, &cluster)
+    if authority.is_outdated(bundle, spec, observer, &cluster)
         || authority.shortfall(trigger, spec, &claims, observer, set, &observed.entries).await?.is_some()
     {
         return Ok(None);
@@ -61,6 +60,6 @@ pub(crate) async fn carry_over(
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
     match catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await {
         Err(error) if error.is_transient() => Err(NoResponse::later(error)),
-        combined => Ok(combined.is_ok().then(|| observed.encode_under(rules))),
+        combined => Ok(combined.is_ok().then(|| observed.encode())),
     }
 }

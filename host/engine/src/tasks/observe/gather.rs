@@ -83,8 +83,7 @@ pub(super) async fn combined_request(
     let set = rules.set;
     let entries = if rules.requires_agreement { agreed(rules, &entries)? } else { entries };
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
-    let ledger_rules = ctx.rules();
-    let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes, ledger_rules);
+    let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
         return Err(GatherError::TooLarge { count, max_request_bytes, missing });
@@ -95,7 +94,7 @@ pub(super) async fn combined_request(
     match combined {
         Err(error) if !ctx.counts_against_trial(trigger, &error) => Err(GatherError::Combine(error)),
         // A rollback needs the failure reports of the other operators, who run `combine` only for a task.
-        _ => Ok(observed.encode_under(ledger_rules)),
+        _ => Ok(observed.encode()),
     }
 }
 

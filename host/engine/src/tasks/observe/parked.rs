@@ -19,7 +19,7 @@ use crate::context::AvsContext;
 use crate::logic::{Callbacks, Observer};
 use crate::peers::bodies::LockState;
 use crate::peers::{self, messages};
-use crate::rpc::requests::{RequestCode, RequestError};
+use crate::rpc::requests::RequestError;
 use crate::signing::guard::locks::Question;
 use crate::tasks::observe::carry_over::carry_over;
 
@@ -39,11 +39,11 @@ async fn ask(
     node: NodeId,
     account: Address,
     id: QuestionId,
-) -> (NodeId, Address, Result<LockState, RequestError>) {
+) -> (Address, Result<LockState, RequestError>) {
     if node == ctx.identity.node {
-        return (node, account, own(ctx, id).await);
+        return (account, own(ctx, id).await);
     }
-    (node, account, peers::ask::<messages::LockedRequest>(&ctx.group, node, &id).await.map_err(RequestError::from))
+    (account, peers::ask::<messages::LockedRequest>(&ctx.group, node, &id).await.map_err(RequestError::from))
 }
 
 /// The request of `spec` with observations that an operator has signed an answer to. None if it needs new ones.
@@ -62,22 +62,8 @@ pub(crate) async fn signed_request(
     for (node, member) in members {
         pending.push(ask(ctx, node, member.operator, id));
     }
-    let mut replies = BTreeMap::new();
-    let mut older_nodes = Vec::new();
-    for (node, account, reply) in join_all(pending).await {
-        match reply {
-            Ok(lock) => drop(replies.insert(account, lock)),
-            Err(error) if error.is(RequestCode::UnknownRequest) => {
-                older_nodes.push(node);
-                replies.insert(account, LockState::Empty);
-            }
-            Err(_) => {}
-        }
-    }
-    // Voters of 0.5 approve only new observations.
-    if !ctx.ledger.read(|state| state.is_majority(state.voters.iter().filter(|node| !older_nodes.contains(node)))) {
-        return Ok(None);
-    }
+    let replied = join_all(pending).await.into_iter();
+    let replies: BTreeMap<_, _> = replied.filter_map(|(account, lock)| Some((account, lock.ok()?))).collect();
     let max_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
     for signed in candidates(set, &spec.quorums, &replies) {
         if signed.len() <= max_bytes

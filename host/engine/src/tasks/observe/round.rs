@@ -161,7 +161,7 @@ impl Round<'_> {
             return if is_last || has_waited { Step::Combine { is_last } } else { Step::Wait };
         }
         let may_be_rejected = self.reaches(|member| matches!(member.status, Status::Rejects) || member.is_working(now));
-        // An ordinary round hears all members: a rollback needs their failures, and up to release 0.5 a call ends with its request.
+        // An ordinary round hears all members: a rollback needs their failures.
         if is_awaited && (!self.is_slow || self.may_succeed(now) || (may_be_rejected && !self.is_rejected())) {
             Step::Wait
         } else {

@@ -276,7 +276,7 @@ impl ObservationService {
         set: &Arc<OperatorSet>,
     ) -> Result<(), NoResponse> {
         let ctx = &self.ctx;
-        let observed = Observed::decode_under(request, ctx.rules()).filter(|observed| observed.request == spec.request);
+        let observed = Observed::decode(request).filter(|observed| observed.request == spec.request);
         let observed =
             observed.ok_or_else(|| NoResponse::invalid("the attempt has no observations for its request"))?;
         let mut check = Check::new(logic, observer, trigger, spec, set, Vec::new(), ctx.credentials());
@@ -302,17 +302,14 @@ impl ObservationService {
     /// the Unix time `newest`, in milliseconds.
     pub(crate) async fn refuse(&self, task: &Task, is_retry: bool, why: &str, newest: u64) -> NoResponse {
         let ctx = &self.ctx;
-        let rules = ctx.rules();
-        let gets_retries =
-            (rules.has_question_queue() && QuestionId::of_task(task).is_some()) || rules.retries_slots_and_requests();
         let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
         let ran_at_observation_time = !is_retry && newest.saturating_add(uptime) >= self.time();
         let why = format!("the task's observations are invalid: {why}");
-        if gets_retries && !ran_at_observation_time {
+        if !ran_at_observation_time {
             return NoResponse::Final(why);
         }
         complain(ctx, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
-        if gets_retries { NoResponse::Invalid(why) } else { NoResponse::Final(why) }
+        NoResponse::Invalid(why)
     }
 
     /// Evicts each expired value. Complains if the leader that requested a value is still the leader but has created no task from

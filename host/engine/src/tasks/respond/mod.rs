@@ -155,20 +155,15 @@ impl Responder {
             verdict = health.report(found(Some(is_behind)));
         }
         let Verdict::Accuse(_, evidence) = verdict else { return false };
-        if ctx.rules().has_binding_complaints() {
-            complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
-        }
+        complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
         true
     }
 
     /// Records whether this node's plugin has produced a response to a task.
     fn note_result(&self, task: &Task, error: Option<&CallError>) {
         let ctx = &self.ctx;
-        // Before version 5, a task keeps its bundle, so its result also stands for the active one.
-        let bundle = ctx
-            .ledger
-            .read(|state| if state.rules().has_durable_questions() { task.spec.bundle_digest } else { state.bundle });
-        ctx.findings.called(&task.trigger, task.spec.bundle_digest, error);
+        let bundle = task.spec.bundle_digest;
+        ctx.findings.called(&task.trigger, bundle, error);
         // An overloaded node has not tried yet.
         ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
     }
@@ -250,7 +245,7 @@ impl Responder {
 fn has_next_attempt(state: &State, task: &Task, head_time: u64) -> bool {
     let Some(Expiry::Ms(ms)) = state.settings.as_ref().map(|settings| settings.expiry) else { return false };
     let is_retried = match task.trigger {
-        TriggerId::Event { .. } => state.rules().has_question_queue() && state.deadline_ms().is_some(),
+        TriggerId::Event { .. } => state.deadline_ms().is_some(),
         _ => is_disposable(state, task),
     };
     is_retried && !state.is_past_deadline(task.spec.reference_time, head_time.saturating_add(ms / 1000))
@@ -315,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_timeout_is_left_to_the_next_attempt_only_if_there_is_one() {
-        let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+        let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, true));
         let has_next = |key: &str, expiry, deadline_ms| {
             let mut state = sim.state().clone();

@@ -51,7 +51,7 @@ impl Responder {
         };
         // A task keeps its former bundle if the active one derives other digests.
         let active = ctx.ledger.read(|state| state.bundle);
-        let old_bundle = attempt.signed_under().filter(|bundle| *bundle != active);
+        let old_bundle = Some(attempt.signed_under()).filter(|bundle| *bundle != active);
         if let Some(bundle) = old_bundle.filter(|_| attempt.action() == Action::Repeat) {
             ctx.guard.blocked.note(task, Blocker::OldAnswer(bundle));
         } else {
@@ -107,7 +107,7 @@ impl Responder {
         };
         is_open.transpose()?;
         ctx.findings.succeeded(&task.trigger, Step::Check);
-        let is_long = attempt.needs_long_call(logic.as_ref());
+        let is_long = Attempt::needs_long_call(logic.as_ref());
         let time_left = || ctx.time_left(&task.trigger, task.spec.reference_time);
         let draft = warrant.only(certified).answer(&ctx.long_calls, time_left).await.map_err(Unsigned::Pending)?;
         self.note_result(task, draft.as_ref().err());

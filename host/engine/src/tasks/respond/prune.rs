@@ -14,7 +14,10 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     loop {
         ctx.env.clock.sleep(PRUNE_INTERVAL).await;
         ctx.ledger.read(|state| ctx.guard.blocked.forget_ended(state));
-        let Some(floor) = ctx.ledger.read(Floor::of).filter(|floor| *floor != pruned_to) else { continue };
+        let floor = ctx.ledger.read(Floor::of);
+        if floor == pruned_to {
+            continue;
+        }
         loop {
             let guard = ctx.guard.clone();
             match ctx.io_pool.run(move || guard.prune(floor)).await {

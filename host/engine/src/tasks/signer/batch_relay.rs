@@ -1,7 +1,6 @@
 //! Carries a learner's batch to an outbound-only member, which connects only to voters.
 //!
-//! The voter in between is not trusted: the aggregator signs its request, and verifies the signature in the reply. A
-//! node of release 0.3 refuses the request, which only costs the batch that member's signature.
+//! The voter in between is not trusted: the aggregator signs its request, and verifies the signature in the reply.
 
 use eigenshift_ledger::State;
 use eigenshift_types::{NodeId, NodeKey, NodePublicKey, frame};
@@ -65,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_a_learner_needs_a_relay_and_only_to_an_outbound_only_member() {
-        let mut state = Sim::with(|settings| settings.ledger_version = 4).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         let nodes: Vec<NodeId> = state.members.keys().copied().collect();
         let [voter, dead_voter, learner, outbound] = nodes[..] else { panic!("{nodes:?}") };
         state.voters = [voter, dead_voter].into();

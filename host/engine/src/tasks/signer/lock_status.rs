@@ -50,7 +50,7 @@ pub(crate) fn has_lost_guard(state: &State, node: NodeId, predecessor: Option<Ow
 }
 
 /// Whether this operator may have answered a question of this block in a successor's predecessor, without its guard knowing.
-/// `created_at_block` is that of the guard. Before ledger version 5, no unlock could waive this rule, so it does not apply.
+/// `created_at_block` is that of the guard.
 pub(crate) fn predates_guard(state: &State, created_at_block: Option<u64>, block: u64) -> bool {
     // Later questions are the successor's own, so an operator that joins much later signs them. A third of the members cannot backdate it.
     let predates_successor = || {
@@ -58,7 +58,7 @@ pub(crate) fn predates_guard(state: &State, created_at_block: Option<u64>, block
         joins.sort_unstable();
         joins.get(joins.len() / 3).is_none_or(|joined| block <= *joined)
     };
-    created_at_block.is_some_and(|created| block <= created) && state.rules().locks_answers() && predates_successor()
+    created_at_block.is_some_and(|created| block <= created) && predates_successor()
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_guard_that_was_created_in_a_successor_does_not_cover_the_predecessors_questions() {
-        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        let mut state = Sim::with(|_| {}).state().clone();
         // The first member has backdated its join.
         for (member, block) in state.members.values_mut().zip([0, 100, 101, 900]) {
             member.pinned_block = Some(block);
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn only_the_guard_of_the_node_that_left_last_covers_earlier_questions() {
-        let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+        let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, false));
         let asked = sim.index;
         let former = sim.operators[3].node;

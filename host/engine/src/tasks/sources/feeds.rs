@@ -13,26 +13,16 @@ use crate::context::AvsContext;
 use crate::logic::{Callbacks, triggers};
 use crate::tasks::errors::StepError;
 
-/// A feed for the AVS's own chain, and one for each source chain. Feeds may be empty.
-pub(crate) async fn feeds_of(ctx: &AvsContext, logic: &dyn Callbacks) -> Result<Vec<Feed>, CallError> {
-    triggers::feeds(ctx.rules(), logic).await
-}
-
 /// The feed of one chain, if it has filters. `chain_id` is none for the AVS's own chain.
-pub(crate) async fn feed_of(
-    ctx: &AvsContext,
-    logic: &dyn Callbacks,
-    chain_id: Option<u64>,
-) -> Result<Option<Feed>, CallError> {
-    let feeds =
-        if chain_id.is_some() { triggers::source_feeds(ctx.rules(), logic) } else { feeds_of(ctx, logic).await? };
+pub(crate) async fn feed_of(logic: &dyn Callbacks, chain_id: Option<u64>) -> Result<Option<Feed>, CallError> {
+    let feeds = if chain_id.is_some() { triggers::source_feeds(logic) } else { triggers::feeds(logic).await? };
     Ok(feeds.into_iter().find(|feed| feed.chain_id() == chain_id && !feed.is_empty()))
 }
 
 /// The feeds of the active logic.
 pub(crate) async fn feeds(ctx: &AvsContext) -> Result<Vec<Feed>, StepError> {
     let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
-    Ok(feeds_of(ctx, logic.as_ref()).await?)
+    Ok(triggers::feeds(logic.as_ref()).await?)
 }
 
 /// A source chain of the active logic.

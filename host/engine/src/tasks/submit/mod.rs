@@ -49,7 +49,7 @@ const MAX_BLOCK_TIME: Duration = Duration::from_secs(12);
 pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
     let is_administrators =
         matches!(task.trigger, TriggerId::Request { .. }) && task.trigger.application_key().is_none();
-    state.rules().has_durable_questions() && state.deadline_ms().is_some() && !is_administrators
+    state.deadline_ms().is_some() && !is_administrators
 }
 
 /// Whether a task runs a former bundle, and its next attempt could run the active one.
@@ -59,7 +59,7 @@ pub(crate) fn is_outdated(ctx: &AvsContext, task: &Task) -> bool {
 
 /// Whether this operator leaves a question to a later attempt, because it has wasted too many transactions on it.
 pub(crate) fn is_budget_spent(outbox: &Outbox, task: &Task) -> bool {
-    outbox.ctx.rules().has_durable_questions() && outbox.budgets.is_spent(task, outbox.ctx.now())
+    outbox.budgets.is_spent(task, outbox.ctx.now())
 }
 
 /// Whether the next block will come after the question's deadline. A transaction would then pass estimation, and revert.
@@ -319,7 +319,6 @@ impl Submission<'_> {
                     .pending_tx(latest.tx)
                     .filter(|pending| !(pending.is_stuck && self.irreplaceable_batch == Some(latest.tx)))
             }),
-            evicts_former_intents: ctx.rules().evicts_former_intents(),
             shares_nonce_with_lower_task: self.tasks_with_same_nonce(task).iter().any(|(index, _)| *index < self.index),
         }
     }
@@ -514,8 +513,7 @@ impl Submission<'_> {
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
             // Those of an earlier attempt may be another bundle's.
-            let is_current =
-                intent.assignment_epoch == task.assignment_epoch || !self.ctx.rules().has_durable_questions();
+            let is_current = intent.assignment_epoch == task.assignment_epoch;
             if is_own && is_current {
                 failed += 1;
                 self.outbox.budgets.note_wasted(task, intent.nonce, self.ctx.now());

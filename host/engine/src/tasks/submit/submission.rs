@@ -32,8 +32,6 @@ pub(crate) struct LocalView {
     pub grace: u64,
     /// The task's latest transaction, if this process signed it.
     pub pending: Option<PendingTx>,
-    /// Whether the ledger evicts the intents of former aggregators to record a new intent, as it does from ledger version 4 on.
-    pub evicts_former_intents: bool,
     /// Whether a task with a lower index has an intent with the same nonce, as in a batch. Only the worker of the lowest task
     /// replaces a shared transaction.
     pub shares_nonce_with_lower_task: bool,
@@ -225,7 +223,7 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
     match &results.plugin {
         None if may_join_batch(task, state) && !inputs.is_final => Step::Offer,
         None => Step::Read(Query::Plugin { is_final: inputs.is_final }),
-        Some(Decision::Submit) => record_intent(task, local, None, false),
+        Some(Decision::Submit) => record_intent(task, None, false),
         Some(Decision::NotYet) => {
             state.not_yet_inputs = Some(inputs);
             Step::Wait(WakeUp::Tick)
@@ -295,8 +293,9 @@ pub(crate) fn expires_soon(
     }
 }
 
-fn record_intent(task: &Task, local: &LocalView, replaced: Option<ReplacedTx>, same_call: bool) -> Step {
-    let is_kept = |intent: &&Intent| !local.evicts_former_intents || intent.assignment_epoch == task.assignment_epoch;
+fn record_intent(task: &Task, replaced: Option<ReplacedTx>, same_call: bool) -> Step {
+    // The ledger evicts the intents of former aggregators.
+    let is_kept = |intent: &&Intent| intent.assignment_epoch == task.assignment_epoch;
     if task.intents.iter().filter(is_kept).count() >= MAX_INTENTS {
         return fail_task(format!("none of {MAX_INTENTS} recorded transactions was mined"));
     }
@@ -360,7 +359,7 @@ fn track_transactions(
     }
     match &results.plugin {
         None => Step::Read(Query::Plugin { is_final: true }),
-        Some(Decision::Submit) => record_intent(task, local, None, false),
+        Some(Decision::Submit) => record_intent(task, None, false),
         Some(Decision::NotYet) => Step::Wait(WakeUp::Retry),
         // Do not fail the task while more certificates may arrive: a malicious former aggregator may have recorded an intent only to end
         // that wait early.
@@ -375,11 +374,11 @@ fn track_transactions(
 fn keep_or_replace(task: &Task, nonce: u64, local: &LocalView, results: &QueryResults) -> Step {
     match (local.pending, &results.plugin) {
         (Some(known), _) if !known.is_stuck => Step::KeepPending,
-        (Some(known), _) => record_intent(task, local, Some(known.replaced), true),
+        (Some(known), _) => record_intent(task, Some(known.replaced), true),
         // This node recorded the intent before a restart, and may not have sent the transaction. Replace it.
         (None, None) => Step::Read(Query::Plugin { is_final: true }),
         (None, Some(Decision::Submit)) => {
-            record_intent(task, local, Some(ReplacedTx::unknown(nonce, task.intents.len())), false)
+            record_intent(task, Some(ReplacedTx::unknown(nonce, task.intents.len())), false)
         }
         (None, Some(Decision::NotYet)) => Step::Wait(WakeUp::Block),
         (None, Some(Decision::Fail(reason) | Decision::Forbidden(reason))) => fail_task(reason),

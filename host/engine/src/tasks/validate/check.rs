@@ -24,8 +24,7 @@ pub(crate) fn check_not_barred(ctx: &AvsContext, bundle: B256) -> Result<(), NoR
         if ctx.versions.is_barred(state, bundle) {
             return Err(NoResponse::never(BARRED));
         }
-        let is_former = bundle != state.bundle && state.rules().has_durable_questions();
-        if is_former && !ctx.versions.allows_rollback.contains(&state.bundle) {
+        if bundle != state.bundle && !ctx.versions.allows_rollback.contains(&state.bundle) {
             return Err(NoResponse::later("it has not fetched the active bundle, which may have `rollback = false`"));
         }
         Ok(())
@@ -55,7 +54,7 @@ pub(crate) async fn task_of_event(
     block: BlockRef,
     logic: &dyn Callbacks,
 ) -> Result<Option<NewTask>, NoResponse> {
-    ctx.authority.task_of_event(trigger, block, logic, ctx.rules(), &ClusterView::new(ctx)).await
+    ctx.authority.task_of_event(trigger, block, logic, &ClusterView::new(ctx)).await
 }
 
 /// Makes an admitted call to the bundle that `spec` names. A delay that the plugin requests binds dry runs and attempts alike.

@@ -47,8 +47,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
 /// The task's current attempt (its `created_at`) and the assignment epoch that a voter's complaint would affect. None if the complaint
 /// would have no effect, or is already in the ledger.
 fn pending_complaint_target(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
-    let task =
-        state.tasks.get(&index).filter(|_| state.rules().has_binding_complaints() && state.voters.contains(&voter))?;
+    let task = state.tasks.get(&index).filter(|_| state.voters.contains(&voter))?;
     let is_own = |known: &Complaints| (known.kind, known.task) == (kind, Some(index)) && known.by.contains_key(&voter);
     let assignment = match kind {
         ComplaintKind::InvalidTask => 0,

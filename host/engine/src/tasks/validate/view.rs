@@ -38,7 +38,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether this node would refuse the task of `trigger` under an index that an event may bring. A failure leaves that to the signers.
     pub async fn has_undeclared_indexes(&self, logic: &dyn Callbacks, trigger: &TriggerId) -> bool {
-        self.ctx.authority.has_undeclared_indexes(logic, trigger, self.ctx.rules(), self).await.unwrap_or(false)
+        self.ctx.authority.has_undeclared_indexes(logic, trigger, self).await.unwrap_or(false)
     }
 
     /// Returns the trigger that a member says it has passed to its plugin.
@@ -83,7 +83,7 @@ impl Cluster for ClusterView<'_> {
     fn observing_bundles(&self) -> Vec<B256> {
         self.ctx.ledger.read(|state| {
             let bundles = state.former_bundles.iter().rev().chain([&state.bundle]).take(MAX_OBSERVING_BUNDLES);
-            bundles.filter(|_| state.rules().has_durable_questions()).copied().collect()
+            bundles.copied().collect()
         })
     }
 

@@ -82,12 +82,12 @@ enum Verdict {
     Unknown,
 }
 
-fn verdict(state: &State, task: &Task, invalid_in_epoch: Option<u64>) -> Verdict {
+fn verdict(task: &Task, invalid_in_epoch: Option<u64>) -> Verdict {
     let is_settled = match task.phase {
         Phase::Closed(Outcome::Done | Outcome::Finalized { .. }) => {
             !task.disputed && invalid_in_epoch != Some(task.assignment_epoch)
         }
-        Phase::Closed(Outcome::Failed { .. }) => state.rules().endings_need_approval(),
+        Phase::Closed(Outcome::Failed { .. }) => true,
         _ => false,
     };
     if is_settled { Verdict::Settled } else { Verdict::Unknown }
@@ -213,8 +213,7 @@ impl Audit {
         let ctx = &self.ctx;
         let now = ctx.now();
         let task = ctx.ledger.read(|state| state.tasks.get(&id.0).filter(|task| task.id() == id).cloned());
-        let has_expired = task.as_ref().is_some_and(|task| task.phase == Phase::Closed(Outcome::Expired))
-            && ctx.rules().endings_need_approval();
+        let has_expired = task.as_ref().is_some_and(|task| task.phase == Phase::Closed(Outcome::Expired));
         let is_unsigned = match task {
             Some(task) if task.certificates.is_empty() => !is_signed(ctx, &task).await,
             _ => false,
@@ -238,7 +237,7 @@ impl Audit {
         for (id, watched) in due {
             let unknown = |state: &State| {
                 let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-                (verdict(state, task, watched.invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
+                (verdict(task, watched.invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
             };
             let Some(task) = ctx.ledger.read(unknown) else { continue };
             if !self.lacks_result(&task).await {
@@ -457,22 +456,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suspect_or_unapproved_outcomes_do_not_settle_a_task() {
-        for version in [3, 4] {
-            let mut sim = Sim::with(|settings| settings.ledger_version = version);
-            sim.log_as(0, &sim.create(0, true));
-            let is_settled = |outcome, invalid_in_epoch| {
-                let task = Task { phase: Phase::Closed(outcome), ..sim.state().tasks[&0].clone() };
-                verdict(sim.state(), &task, invalid_in_epoch) == Verdict::Settled
-            };
-            let finalized = || Outcome::Finalized { tx: B256::ZERO, block: block(1) };
-            assert_eq!(
-                [None, Some(0), Some(7)].map(|invalid_in_epoch| is_settled(finalized(), invalid_in_epoch)),
-                [true, false, true]
-            );
-            assert!(!is_settled(Outcome::Expired, None));
-            assert_eq!(is_settled(Outcome::Failed { reason: String::new() }, None), version == 4);
-        }
+    fn suspect_or_expired_outcomes_do_not_settle_a_task() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let is_settled = |outcome, invalid_in_epoch| {
+            let task = Task { phase: Phase::Closed(outcome), ..sim.state().tasks[&0].clone() };
+            verdict(&task, invalid_in_epoch) == Verdict::Settled
+        };
+        let finalized = || Outcome::Finalized { tx: B256::ZERO, block: block(1) };
+        assert_eq!(
+            [None, Some(0), Some(7)].map(|invalid_in_epoch| is_settled(finalized(), invalid_in_epoch)),
+            [true, false, true]
+        );
+        assert!(!is_settled(Outcome::Expired, None));
+        assert!(is_settled(Outcome::Failed { reason: String::new() }, None));
     }
 
     #[test]

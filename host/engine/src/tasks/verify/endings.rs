@@ -1,4 +1,4 @@
-//! Decides whether a task may end without a result, or be replaced. Runs on each voter. From ledger version 4 on, neither the leader nor
+//! Decides whether a task may end without a result, or be replaced. Runs on each voter. Neither the leader nor
 //! the aggregator can end a task in these ways without the voters' approval.
 
 use std::sync::Arc;

@@ -270,7 +270,7 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
     let Err(NoResponse::Invalid(why)) = checked else { return false };
     // Unlike a complaint about the set, this one is repeated, and counts across terms.
     let is_retained = |state: &State| state.tasks.get(&spec.index).is_some_and(|task| task.spec == spec);
-    if ctx.rules().retains_unverified_tasks() && ctx.ledger.read(is_retained) {
+    if ctx.ledger.read(is_retained) {
         complain(&ctx, ComplaintKind::InvalidTask, Some(spec.index), why).await;
     }
     true
@@ -282,14 +282,14 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
 async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) -> bool {
     let ctx = &*ctx;
     let index = task.spec.index;
-    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.rules().has_binding_complaints()) else { return false };
+    let Some(logic) = ctx.logic_of(&task.spec) else { return false };
     let mut backoff = ctx.timeouts.backoff();
     let deadline = ctx.now() + ctx.timeouts.overdue;
     // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.
     let suspect_at = ctx.now() + ctx.timeouts.suspicion_delay();
     // A fix may give a later attempt the index that another question had under the faulty bundle.
-    let may_share_index = task.created_at != task.first_created_at
-        && ctx.ledger.read(|state| state.rules().has_durable_questions() && !state.has_recycled_index(index));
+    let may_share_index =
+        task.created_at != task.first_created_at && ctx.ledger.read(|state| !state.has_recycled_index(index));
     let why = loop {
         let checked = match origins.check_request(&task, logic.as_ref()).await {
             Ok(()) if may_share_index => Ok(()),

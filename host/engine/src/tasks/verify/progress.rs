@@ -94,7 +94,7 @@ async fn until_upheld(audit: Arc<Audit>, id: TaskId, assignment_epoch: u64) {
     let end = ctx.now() + HOLD_TIMEOUT;
     let work = Work::Complaint(id.0);
     let mut deadline = Deadline::after(work.timeout(&ctx.timeouts), ctx.now());
-    while ctx.now() < end && ctx.rules().retains_unverified_tasks() && ctx.ledger.read(stands) {
+    while ctx.now() < end && ctx.ledger.read(stands) {
         deadline = audit.report(work, deadline, None);
         ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
     }

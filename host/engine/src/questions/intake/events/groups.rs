@@ -35,7 +35,7 @@ struct Group {
 impl Group {
     fn new(ctx: &AvsContext, handled: usize) -> Self {
         let unreserved = ctx.ledger.read(Capacity::of).available().saturating_sub(RESERVED_TASKS);
-        let max_drafts = if ctx.rules().allows_groups() { unreserved.min(MAX_GROUP_COMMANDS) } else { 1 };
+        let max_drafts = unreserved.min(MAX_GROUP_COMMANDS);
         Self { drafts: Vec::new(), max_drafts, handled }
     }
 
@@ -51,7 +51,7 @@ impl WaitingEvent {
     fn new(ctx: &AvsContext, event: Event) -> Self {
         let now = ctx.now();
         let backoff = Backoff::new(ctx.timeouts.retry_first, MAX_RETRY_DELAY);
-        Self { event, since: now, next_try: now, why: None, is_gathering: false, backoff }
+        Self { event, since: now, next_try: now, why: None, backoff }
     }
 }
 
@@ -91,7 +91,7 @@ impl Events {
             self.queue.report(Report::Arriving);
             let prepared = ctx.env.timeout(MAX_DELAY, self.ahead.take(id)).await;
             // If all reads are slow, overtaking gains nothing.
-            if prepared.is_none() && !(ctx.rules().allows_groups() && self.ahead.has_result_after(&id)) {
+            if prepared.is_none() && !self.ahead.has_result_after(&id) {
                 continue;
             }
             group.handled += 1;

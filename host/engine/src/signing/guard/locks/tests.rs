@@ -193,14 +193,43 @@ fn pruning_a_flagged_index_deletes_its_lock_and_blocks_no_newer_task() {
 
 #[test]
 fn pruning_stays_behind_the_sweeps_floor_and_the_declined_questions() {
-    let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+    let mut state = Sim::with(|_| {}).state().clone();
     state.queue.cursor = Some(Position::start_of(90));
     state.queue.durable.floor = Some(Position::start_of(50));
-    assert_eq!(Floor::of(&state).unwrap().block, 50);
+    assert_eq!(Floor::of(&state).block, 50);
     let id = QuestionId { position: Position::start_of(20), block_hash: B256::ZERO, tx: B256::ZERO };
     let declined = Declined { why: Closing::Rejected, time: 0, reason: String::new(), former: None };
     state.queue.durable.declined.insert(id, declined);
-    assert_eq!(Floor::of(&state).unwrap().block, 50, "without a deadline, nothing reopens");
+    assert_eq!(Floor::of(&state).block, 50, "without a deadline, nothing reopens");
     state.queue.deadline_ms = 1;
-    assert_eq!(Floor::of(&state).unwrap().block, 20);
+    assert_eq!(Floor::of(&state).block, 20);
+}
+
+fn bound(guard: &Guard, question: Question) -> Stored {
+    guard.bind_old_responses(&question).unwrap();
+    guard.stored(&question).unwrap()
+}
+
+#[test]
+fn a_response_without_a_trigger_is_bound_to_one_question_and_can_only_be_repeated() {
+    let (env, guard) = new_guard();
+    let question = event(1, 7);
+    guard.record(GuardedTask { trigger: None, ..question.task }, &[response(1, ("a", 1))], &[]).unwrap();
+    assert!(!signs(&guard, question, BROKEN, 1, ("a", 1)), "it is not bound yet");
+    assert_eq!(bound(&guard, question).index, Some(7));
+    drop(guard);
+    let guard = open(&env, 1);
+    assert_eq!(bound(&guard, event(2, 7)).foreign.len(), 1, "the first question owns it");
+    assert!(!signs(&guard, question, BROKEN, 1, ("a", 2)), "another message");
+    assert!(!signs(&guard, event(1, 8), BROKEN, 1, ("a", 1)), "another index");
+    assert!(signs(&guard, question, BROKEN, 1, ("a", 1)));
+}
+
+#[test]
+fn a_locked_response_is_never_bound_to_another_question() {
+    let (_env, guard) = new_guard();
+    assert!(signs(&guard, request(1, 7), BROKEN, 1, ("a", 1)));
+    let mut slot = request(2, 7);
+    slot.task.trigger = Some(B256::repeat_byte(2));
+    assert_eq!(bound(&guard, slot).foreign.len(), 1);
 }

@@ -1,4 +1,4 @@
-//! Submits the answers of many tasks in one transaction, with one signature check (`contracts/Batches.sol`).
+//! Submits the answers of many tasks in one transaction, with one signature check (`contracts/avs/Batches.sol`).
 //!
 //! Each task is signed and certified as usual, so an answer that misses a batch, for whatever reason, goes on chain alone. A batch has no
 //! durable state of its own: once its intents are in the ledger, each task's worker follows the shared transaction.
@@ -121,9 +121,7 @@ impl From<IntentError> for Fallback {
 /// Returns why a cluster with these settings sends no batches.
 #[must_use]
 pub fn blocker(settings: &Settings) -> Option<&'static str> {
-    if !settings.rules().allows_batches() {
-        Some("batches need ledger version 4: run `eigenshift cluster upgrade`")
-    } else if settings.rotation.mode != Mode::Assignment {
+    if settings.rotation.mode != Mode::Assignment {
         Some("batches need rotation-mode = \"assignment\", which only a new cluster can choose")
     } else if settings.max_open_tasks < 2 {
         Some("batches need a cluster setting max-open-tasks of at least batch.size")

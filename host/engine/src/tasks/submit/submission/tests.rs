@@ -30,7 +30,6 @@ impl Aggregator {
             final_attempt_lead_time: Duration::from_secs(5),
             grace: 5,
             pending: None,
-            evicts_former_intents: false,
             shares_nonce_with_lower_task: false,
         };
         Self {
@@ -330,7 +329,6 @@ fn failed_and_unmined_transactions_are_limited() {
     lost.task.intents = vec![intent; MAX_INTENTS];
     fails_with(lost.next(), "none of 64 recorded transactions was mined");
     lost.task.assignment_epoch += 1;
-    lost.local.evicts_former_intents = true;
     assert_eq!(lost.next(), NEW, "they are those of a former aggregator");
 }
 

@@ -1,5 +1,0 @@
-// SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
-
-// Keeps the import path of earlier releases working.
-import "./access/Submitters.sol";
