@@ -23,7 +23,7 @@ impl Removals {
 
     /// Whether a line of an interface has a listed name, as whole words or as the end of a Rust path.
     pub fn covers(&self, line: &str) -> bool {
-        let line = format!(" {line} ");
+        let line = format!(" {} ", line.replace("'s ", " "));
         self.0.iter().any(|name| line.contains(&format!(" {name} ")) || line.contains(&format!("::{name} ")))
     }
 

@@ -32,7 +32,7 @@ impl Rig {
             );
             config["node"].as_table_mut().unwrap().extend(limits.parse::<toml::Table>().unwrap());
             let avs = "share-bls-key = true\npoll = \"300ms\"\ngrants = [\"chain\", \"log\", \"config\", \"http\"]\nsecrets = {}\n\
-                       cluster = { thresholds = [1], allow-minority-thresholds = true, expiry = \"10m\" }";
+                       cluster = { thresholds = [1], allow-minority-thresholds = true, expiry = \"10m\", deadline = \"10m\" }";
             config["avs"][0].as_table_mut().unwrap().extend(avs.parse::<toml::Table>().unwrap());
             // One operator answers alone, which the example's contract would not accept. The registry states no threshold.
             config["avs"][0]["service-manager"] = workspace.registry.to_string().into();
