@@ -28,7 +28,6 @@
 //! - [`status`]: the JSON types that operators see.
 //! - `telemetry`: event [`counters`], task latencies ([`times`]) and per-task response records ([`answers`]).
 //! - `context`: `AvsContext`, which all parts share, its [`Timeouts`], and the rules for confirmed and final blocks.
-//! - `util`: helpers that depend on no other part of the engine.
 //!
 //! The top-level modules have no dependency cycles. A test enforces this.
 //!
@@ -68,7 +67,6 @@ mod signing;
 pub mod status;
 mod tasks;
 mod telemetry;
-mod util;
 
 pub use applications::ApplicationError;
 pub use avs::join::Urls;
@@ -79,6 +77,7 @@ pub use eigenshift_chain::RequestTotals;
 pub use eigenshift_ledger::command::{Publication, Shadow};
 pub use health::describe_clock_skew;
 pub use logic::observed;
+pub use logic::payloads::{decode_state, is_state_type};
 pub use logic::{Callbacks, Timer};
 pub use outbox::spending;
 pub use peers::messages::RequestKind;
@@ -100,4 +99,3 @@ pub use tasks::submit::batch::blocker as batch_blocker;
 pub use telemetry::answers;
 pub use telemetry::counters;
 pub use telemetry::times;
-pub use util::payloads::{decode_state, is_state_type};

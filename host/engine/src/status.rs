@@ -34,7 +34,9 @@ use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
 use crate::telemetry::counters::outcome_name;
 pub use crate::telemetry::history::{Activation, History, HistoryPoint, Range};
-use crate::telemetry::times::{TaskTimes, millis};
+use eigenshift_types::duration::millis;
+
+use crate::telemetry::times::TaskTimes;
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use questions::{
     ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions, QuestionsStatus,

@@ -13,6 +13,7 @@
 //! - [`memory`]: allocator tuning, and the memory limit of a container.
 //! - [`database`]: redb databases on the disk of an [`Env`].
 //! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory.
+//! - [`json_file`]: a node's small files. [`cache`]: a shared LRU cache. [`coalescer`]: lets concurrent callers share a message.
 //! - [`Backoff`]: the delays between retries.
 //! - [`boxed`], [`thread_safe!`]: keep asynchronous code quick to compile.
 //! - [`real`], [`sim`]: the two implementations.
@@ -27,7 +28,9 @@
 //! - A simulated environment is deterministic for a given seed, as long as its caller is single-threaded.
 
 mod backoff;
+pub mod cache;
 pub mod clock;
+pub mod coalescer;
 pub mod confine;
 pub mod connections;
 pub mod database;
@@ -37,6 +40,7 @@ mod dns;
 pub mod files;
 pub mod http;
 mod journal;
+pub mod json_file;
 pub mod memory;
 pub mod net;
 pub mod platform;

@@ -1,11 +1,11 @@
-//! What voters and publishers sign.
+//! What voters sign.
 
 use alloy_primitives::B256;
-use eigenshift_types::{ClusterId, Epoch, NodeId, Outcome, Service, SignedJoin, frame};
+use eigenshift_types::{ClusterId, Epoch, NodeId, Outcome, SignedJoin, frame};
 use serde::Serialize;
 
 use crate::Settings;
-use crate::command::{Attempt, Shadow};
+use crate::command::Attempt;
 use crate::queue::QueueUpdate;
 use crate::state::{TaskId, TriggerId};
 
@@ -84,16 +84,4 @@ impl Claim<'_> {
     pub fn approval(&self, cluster: ClusterId, epoch: Epoch) -> Vec<u8> {
         frame::canonical(&("eigenshift approval v1", cluster, epoch, self))
     }
-}
-
-/// Returns the hash that a publisher signs to propose a bundle. `sequence` is the number of activations so far.
-#[must_use]
-pub fn activation_hash(service: &Service, digest: B256, sequence: u64) -> B256 {
-    alloy_primitives::keccak256(frame::canonical(&("eigenshift bundle v1", service, digest, sequence)))
-}
-
-/// Returns the hash that a publisher signs instead of [`activation_hash`] if the bundle must pass a [`Shadow`] test.
-#[must_use]
-pub fn shadow_hash(service: &Service, digest: B256, sequence: u64, shadow: Shadow) -> B256 {
-    alloy_primitives::keccak256(frame::canonical(&("eigenshift shadow v1", service, digest, sequence, shadow)))
 }

@@ -1,7 +1,8 @@
 //! All commands, and the signed form in which they are stored in the Raft log.
 
-use alloy_primitives::{Address, B256, Bytes, Signature};
+use alloy_primitives::{Address, B256, Bytes};
 use eigenshift_types::logic::Trigger;
+pub use eigenshift_types::publishers::{Publication, Shadow, activation_hash, shadow_hash};
 use eigenshift_types::{
     BlockRef, Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey, NodePublicKey, NodeSignature, OperatorId,
     OperatorSet, Outcome, ResponseKey, Service, SignedJoin, TaskIndex, TaskSpec, frame,
@@ -9,7 +10,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
-pub use crate::claims::{Claim, activation_hash, shadow_hash};
+pub use crate::claims::Claim;
 use crate::failure::FailureReport;
 use crate::group::CommandGroup;
 pub use crate::health::HealthIssue;
@@ -339,44 +340,6 @@ impl Command {
             | Self::SettingsWithThreshold { .. }
             | Self::Group(_) => 5,
         }
-    }
-}
-
-/// A shadow test, which a proposed bundle must pass on each member before the member reports the bundle ready. The member runs tasks with
-/// both the proposed and the active bundle, and compares the responses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shadow {
-    /// Number of tasks that the member compares.
-    pub tasks: u32,
-    /// Maximum number of tasks in which the responses may differ.
-    pub differences: u32,
-}
-
-/// A publisher's signed permission to activate a bundle.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Publication {
-    /// Number of activations before this one. It makes the signature valid for one activation only.
-    pub sequence: u64,
-    /// If set, each member first compares the bundle's responses with those of the active bundle, and reports it ready only if the
-    /// differences are within the limit.
-    pub shadow: Option<Shadow>,
-    /// The publisher's ECDSA signature over [`activation_hash`] or, if `shadow` is set, over [`shadow_hash`]. From version 5, it may
-    /// instead hold [several signatures](crate::publishers).
-    pub signature: Bytes,
-}
-
-impl Publication {
-    /// Recovers the account that signed this publication for a bundle. Rejects malleable signatures (high `s`), and the typed form,
-    /// which [`Publication::signers`] reads.
-    #[must_use]
-    pub fn publisher(&self, service: &Service, digest: B256) -> Option<Address> {
-        let hash = match self.shadow {
-            None => activation_hash(service, digest, self.sequence),
-            Some(shadow) => shadow_hash(service, digest, self.sequence, shadow),
-        };
-        let signature = Signature::from_raw(&self.signature).ok()?;
-        let signature = Some(signature).filter(|signature| signature.normalize_s().is_none())?;
-        signature.recover_address_from_prehash(&hash).ok()
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use alloy_primitives::{Address, B256};
+pub use eigenshift_types::question::APPLICATION_PREFIX;
 use eigenshift_types::{NodeId, NodePublicKey, TaskIndex};
 use serde::{Deserialize, Serialize};
 
@@ -13,9 +14,6 @@ use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, TriggerId};
 use crate::verified::Verified;
-
-/// The key of an application's request begins with this.
-pub const APPLICATION_PREFIX: &str = "application/";
 
 /// The quota for the tasks of waiting events: a quarter of the maximum snapshot size.
 pub(crate) const MAX_EVENT_BYTES: usize = 16 << 20;
@@ -143,17 +141,6 @@ impl Departures {
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-impl TriggerId {
-    /// The idempotency key, if this is an application's request.
-    #[must_use]
-    pub fn application_key(&self) -> Option<&str> {
-        match self {
-            Self::Request { key } if key.starts_with(APPLICATION_PREFIX) => Some(key),
-            _ => None,
-        }
-    }
 }
 
 impl Settings {

@@ -65,7 +65,6 @@ pub mod rotation;
 pub mod rules;
 pub mod settings;
 pub mod state;
-mod trigger_id;
 pub mod triggers;
 pub mod verified;
 pub mod window;

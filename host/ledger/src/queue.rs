@@ -8,98 +8,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use alloy_primitives::{B256, keccak256};
-use eigenshift_types::{BlockRef, CollectTree, EventLog, NodeId, TaskIndex};
+pub use eigenshift_types::question::{DEFAULT_DEADLINE_MS, Mark, Position, QuestionId, SOURCE_FLAG};
+use eigenshift_types::{CollectTree, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::durable::{Durable, FormerAttempt, is_default};
 use crate::settings::{Expiry, Settings};
 use crate::state::{State, Task, TaskId, TriggerId};
 
-/// The default for [`Queue::deadline_ms`]: one day. It applies to a new cluster that sets neither `deadline` nor `expiry`.
-pub const DEFAULT_DEADLINE_MS: u64 = 86_400_000;
 pub const MAX_DEADLINE_MS: u64 = 365 * DEFAULT_DEADLINE_MS;
 /// Maximum number of changes in one [`QueueUpdate`].
 pub const MAX_CHANGES: usize = 64;
 /// Maximum length of [`Waiting::reason`].
 pub const MAX_REASON_BYTES: usize = 256;
-
-/// A position in the chain's event order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Position {
-    pub block: u64,
-    pub log_index: u32,
-}
-
-/// The log index of an event of a source chain is synthetic. It has this flag, which no real one reaches.
-pub const SOURCE_FLAG: u32 = 1 << 31;
-
-impl Position {
-    /// The position before all events of a block.
-    #[must_use]
-    pub const fn start_of(block: u64) -> Self {
-        Self { block, log_index: 0 }
-    }
-
-    #[must_use]
-    pub const fn of(event: &EventLog) -> Self {
-        Self { block: event.block.number, log_index: event.index }
-    }
-}
-
-/// Identifies an event. Sorts in chain order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct QuestionId {
-    pub position: Position,
-    pub block_hash: B256,
-    pub tx: B256,
-}
-
-impl QuestionId {
-    #[must_use]
-    pub const fn of_event(event: &EventLog) -> Self {
-        Self { position: Position::of(event), block_hash: event.block.hash, tx: event.tx }
-    }
-
-    /// `None` if the trigger is not an event. `block` is the number of the event's block.
-    #[must_use]
-    pub const fn of_trigger(trigger: &TriggerId, block: u64) -> Option<Self> {
-        let TriggerId::Event { block_hash, tx, log_index, .. } = *trigger else { return None };
-        Some(Self { position: Position { block, log_index }, block_hash, tx })
-    }
-
-    #[must_use]
-    pub const fn of_task(task: &Task) -> Option<Self> {
-        Self::of_trigger(&task.trigger, task.spec.reference_block.number)
-    }
-
-    #[must_use]
-    pub const fn trigger(&self, chain_id: u64) -> TriggerId {
-        TriggerId::Event { chain_id, block_hash: self.block_hash, tx: self.tx, log_index: self.position.log_index }
-    }
-
-    #[must_use]
-    pub const fn block(&self) -> BlockRef {
-        BlockRef { number: self.position.block, hash: self.block_hash }
-    }
-
-    #[must_use]
-    pub fn mark(&self) -> Mark {
-        let hash = keccak256([self.block_hash.0, self.tx.0].concat());
-        let fingerprint = hash.first_chunk().copied().map_or(0, u64::from_be_bytes);
-        (self.position.block, self.position.log_index, fingerprint)
-    }
-}
-
-/// The user-facing form: `BLOCK:LOG_INDEX`.
-impl fmt::Display for QuestionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.position.block, self.position.log_index)
-    }
-}
-
-/// A [`QuestionId`] in about 18 bytes: block number, log index, and a fingerprint of both hashes.
-pub type Mark = (u64, u32, u64);
 
 /// A question whose attempts have failed so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,7 +188,7 @@ impl Queue {
     /// retried.
     #[must_use]
     pub fn waiting_for(&self, task: &Task) -> Option<&Waiting> {
-        let waiting = match QuestionId::of_task(task) {
+        let waiting = match task.question_id() {
             Some(id) => self.waiting.get(&id),
             None => self.durable.retries.get(&task.trigger),
         };
@@ -426,7 +347,7 @@ impl State {
     pub fn task_of(&self, id: &QuestionId) -> Option<&Task> {
         match self.queue.waiting.get(id) {
             Some(waiting) => self.tasks.get(&waiting.task?),
-            None => self.unsettled_tasks().find(|task| QuestionId::of_task(task).as_ref() == Some(id)),
+            None => self.unsettled_tasks().find(|task| task.question_id().as_ref() == Some(id)),
         }
     }
 }

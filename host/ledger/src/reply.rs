@@ -2,6 +2,8 @@
 //!
 //! Refusal messages are encoded in the reply, and `testing/replay` compares replies across releases. Do not reword them.
 
+use std::time::Duration;
+
 use eigenshift_types::{Bytes, CommandId, NodeId, TaskIndex, frame};
 use serde::{Deserialize, Serialize};
 
@@ -226,4 +228,19 @@ impl From<Refusal> for Reply {
     fn from(refusal: Refusal) -> Self {
         Self::Refused { code: refusal.code().to_owned(), message: refusal.to_string() }
     }
+}
+
+/// Why a command did not change the ledger.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum CommandError {
+    /// The ledger's rules forbid the command. `code` is that of [`Refusal::code`].
+    #[error("refused ({code}): {message}")]
+    Refused { code: String, message: String },
+    /// The outcome is unknown: the command may still be committed. Read the state before proposing it again.
+    #[error("no leader accepted the command within {0:?}; it may still be committed")]
+    NoLeader(Duration),
+    #[error("the command exceeds the maximum log entry size")]
+    TooLarge,
+    #[error("the group has stopped on this node")]
+    Stopped,
 }

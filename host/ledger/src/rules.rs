@@ -4,10 +4,8 @@
 //! [`FIRST_RUNNABLE_VERSION`] on. The names of the rules up to it are private, because nothing else may depend on them. A later rule
 //! is public if the engine has a half of it, so that one search finds both halves.
 
-use crate::settings::LEDGER_VERSION;
-
-/// On an older ledger, a node only raises the version.
-pub const FIRST_RUNNABLE_VERSION: u32 = 7;
+pub use eigenshift_types::ledger_version::FIRST_RUNNABLE_VERSION;
+use eigenshift_types::ledger_version::{LEDGER_VERSION, is_runnable};
 
 /// The rules of one ledger version. They are derived from the version, and never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +112,7 @@ impl Rules {
     /// Whether a node works under these rules. See [`FIRST_RUNNABLE_VERSION`].
     #[must_use]
     pub const fn is_runnable(self) -> bool {
-        self.includes(FIRST_RUNNABLE_VERSION)
+        is_runnable(self.version)
     }
 
     /// Whether this release knows no later version.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256};
 use eigenshift_bls::{Curve, Scheme};
+pub use eigenshift_types::ledger_version::LEDGER_VERSION;
 use eigenshift_types::{Quorums, Registry, RegistryKind};
 use serde::{Deserialize, Serialize};
 
@@ -147,9 +148,6 @@ const MAX_TRIAL_TASKS: u32 = 1024;
 /// The values of `window_ms` and `window_non_signers` that stand for `window = "auto"`. The settings cannot gain a field, and
 /// this pair has no other use: with so many non-signers allowed, earlier releases do not wait at all.
 const AUTO_WINDOW: (u64, u32) = (250, u32::MAX);
-
-/// The ledger version of new clusters, unless their settings select an older version.
-pub const LEDGER_VERSION: u32 = 7;
 
 /// The ledger versions that this software supports. `docs/reference/compatibility.md` says what each one adds.
 pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;

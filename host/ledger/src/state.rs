@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use alloy_primitives::{Address, B256, keccak256};
+pub use eigenshift_types::ids::{CLUSTER_INDEX_FLAG, first_index};
+pub use eigenshift_types::question::{MIN_SLOT_TIME_MS, TriggerId};
 use eigenshift_types::{
     Certificate, ClusterId, CollectTree, Epoch, Join, NodeId, NodePublicKey, OperatorSet, Outcome, ResponseKey,
     Service, SignedJoin, TaskIndex, TaskSpec, frame,
@@ -12,11 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::command::{ComplaintKind, HealthIssue, Intent, PlanTask, Publication};
 use crate::durable::{Departures, is_default};
 use crate::failure::FailureReport;
-use crate::queue::Queue;
+use crate::queue::{QuestionId, Queue};
 use crate::rotation::Rotation;
 use crate::rules::{Rules, majority};
 use crate::settings::{LEDGER_VERSION, Settings};
-pub use crate::trigger_id::{MIN_SLOT_TIME_MS, TriggerId};
 use crate::triggers::TriggerHashes;
 use crate::window::Window;
 
@@ -120,6 +121,12 @@ const fn is_zero(number: &u32) -> bool {
 pub type TaskId = (TaskIndex, u64);
 
 impl Task {
+    /// `None` unless an event has caused the task.
+    #[must_use]
+    pub const fn question_id(&self) -> Option<QuestionId> {
+        QuestionId::of_trigger(&self.trigger, self.spec.reference_block.number)
+    }
+
     #[must_use]
     pub const fn id(&self) -> TaskId {
         (self.spec.index, self.created_at)
@@ -228,14 +235,6 @@ pub struct Cluster {
     pub start_block: u64,
 }
 
-/// Returns the first task index of a cluster with this epoch, which is also its first activation sequence number. A successor cluster (one
-/// that replaces a cluster that lost its majority) never reuses the numbers of its predecessors, because operators may have signed them.
-/// `None` if the epoch is too high.
-#[must_use]
-pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
-    TaskIndex::try_from(epoch.0).ok()?.checked_mul(1 << 24)
-}
-
 /// Everything that the cluster has agreed on.
 ///
 /// Invariants:
@@ -338,9 +337,6 @@ pub struct State {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publisher_threshold: Option<u32>,
 }
-
-/// Marks the indexes that the cluster assigns while a contract assigns the others.
-pub const CLUSTER_INDEX_FLAG: TaskIndex = 1 << 31;
 
 /// How far an index may be above `next_index` if the cluster assigns the index.
 pub const MAX_INDEX_STEP: TaskIndex = 1024;

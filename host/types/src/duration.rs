@@ -14,5 +14,11 @@ pub fn text(ms: u64) -> String {
 /// Formats a duration as [`text`] does, rounded down to milliseconds.
 #[must_use]
 pub fn text_of(duration: Duration) -> String {
-    text(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+    text(millis(duration))
+}
+
+/// Whole milliseconds, saturating.
+#[must_use]
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

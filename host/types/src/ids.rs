@@ -238,3 +238,23 @@ impl fmt::Display for ResponseKey {
         }
     }
 }
+
+/// Marks the indexes that the cluster assigns while a contract assigns the others.
+pub const CLUSTER_INDEX_FLAG: TaskIndex = 1 << 31;
+
+/// Returns the first task index of a cluster with this epoch, which is also its first activation sequence number. A successor cluster (one
+/// that replaces a cluster that lost its majority) never reuses the numbers of its predecessors, because operators may have signed them.
+/// `None` if the epoch is too high.
+#[must_use]
+pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
+    TaskIndex::try_from(epoch.0).ok()?.checked_mul(1 << 24)
+}
+
+/// Identifies a node in one cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub node: NodeId,
+    pub cluster: ClusterId,
+    /// Recovering a cluster starts a new epoch.
+    pub epoch: Epoch,
+}

@@ -9,6 +9,9 @@
 //! - [`chain`]: headers, log filters, transaction requests and receipts.
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.
+//! - [`question`]: identifies events, timer slots and requests.
+//! - [`publishers`]: the signatures under a bundle, and whether they are enough.
+//! - [`ledger_version`]: the ledger versions of this release. [`recovery`]: the state of a recovery from old data.
 //! - [`task`]: task specifications, outcomes and certificates.
 //! - [`domain`]: what the host adds to a digest before an operator signs it.
 //! - [`logic`]: the values that the host and an AVS's logic exchange.
@@ -37,9 +40,13 @@ pub mod duration;
 pub mod frame;
 pub mod ids;
 pub mod join;
+pub mod ledger_version;
 pub mod logic;
 pub mod node_key;
 pub mod operators;
+pub mod publishers;
+pub mod question;
+pub mod recovery;
 pub mod response;
 #[cfg(feature = "openapi")]
 pub mod schemas;
@@ -52,9 +59,10 @@ pub use bundle::{Bundle, sha256};
 #[doc(hidden)]
 pub use collect::CollectTree;
 pub use domain::SigningDomain;
-pub use ids::{AvsId, ClusterId, CommandId, Epoch, NodeId, OperatorId, ResponseKey, Stake, TaskIndex};
+pub use ids::{AvsId, ClusterId, CommandId, Epoch, Identity, NodeId, OperatorId, ResponseKey, Stake, TaskIndex};
 pub use join::{Join, SignedJoin};
 pub use node_key::{NodeKey, NodePublicKey, NodeSignature};
 pub use operators::{OperatorRecord, OperatorSet, QuorumRecord, Registry, RegistryKind, StakeRegistry, TableRegistry};
-pub use response::ResponseEnvelope;
+pub use question::{QuestionId, TriggerId};
+pub use response::{ResponseEnvelope, SignedResponse};
 pub use task::{Bitmap, Certificate, Outcome, Quorums, TaskSpec, certificate_digest, signed_digest};

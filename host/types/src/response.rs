@@ -6,6 +6,19 @@ use serde::{Deserialize, Serialize};
 use crate::node_key::{NodeKey, NodePublicKey, NodeSignature};
 use crate::{ClusterId, Epoch, NodeId, ResponseKey, TaskIndex, frame};
 
+/// One signed response, as its operator's signing guard stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedResponse {
+    pub key: ResponseKey,
+    /// The operator's response (`K`), as the AVS encoded it.
+    pub payload: Bytes,
+    pub digest: B256,
+    /// The AVS's extension of the response. The signature does not cover it.
+    pub extension: Bytes,
+    /// The BLS signature over `digest`, uncompressed. Empty on disk if a remote signer holds the key.
+    pub signature: Bytes,
+}
+
 /// An operator's signed response, in an envelope that identifies the sending node.
 ///
 /// The connection or the envelope's signature authenticates the sender, so that the aggregator can apply limits per sender. The

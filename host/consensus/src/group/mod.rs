@@ -53,6 +53,7 @@ use crate::raft::{Member, Metrics, StoredMembership};
 use crate::store::{Identity, Store};
 use crate::transport::rpc::{Call, CallReply, Refusal, code};
 use crate::transport::{CallError, Lane, Transport};
+pub use eigenshift_types::recovery::{Recovery, RecoveryStage};
 pub(crate) use election_check::ElectionCheck;
 pub use endpoint::AskHandler;
 use endpoint::Endpoint;
@@ -71,7 +72,6 @@ use options::raft_config;
 pub use progress::Stall;
 pub(crate) use propose::Proposer;
 use recovery::Fence;
-pub use recovery::{Recovery, RecoveryStage};
 use watermark::{GuardCheck, ReversionCheck};
 
 /// Raft timeouts. All members of a group must use the same values.

@@ -25,9 +25,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::Recovery;
 use super::network::GroupClient;
 use super::query::Query;
-use super::recovery::Recovery;
 use super::{Group, Heartbeater, until_stopped};
 use crate::applier::Raft;
 use crate::peers::{Peer, PeerBook};

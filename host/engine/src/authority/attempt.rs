@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{Blame, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{B256, BlockRef, OperatorSet, SigningDomain, TaskIndex, TaskSpec, frame, keccak256};
+use eigenshift_types::{
+    B256, BlockRef, OperatorSet, SignedResponse, SigningDomain, TaskIndex, TaskSpec, frame, keccak256,
+};
 use futures::FutureExt;
 use futures::future::try_join;
 
@@ -20,7 +22,7 @@ use crate::logic::triggers::schedule_of;
 use crate::logic::{Callbacks, Schedule, catch_panic, is_slow};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Answer, Permit, Question, Stored};
-use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
+use crate::signing::guard::{GuardError, GuardedTask};
 
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
 /// equivocates.

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_types::logic::{CallError, PeerResponse, ProcessError};
-use eigenshift_types::{Address, B256, Bytes, OperatorId, SigningDomain, TaskSpec};
+use eigenshift_types::{Address, B256, Bytes, OperatorId, SignedResponse, SigningDomain, TaskSpec};
 
 use super::Authority;
 use crate::logic::catch_panic;
 use crate::logic::observed::plugin_task;
 use crate::signing::bls_key::BlsKey;
-use crate::signing::guard::SignedResponse;
 
 /// Timeout of a request to a remote signer.
 const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -40,9 +40,12 @@ use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::Chain;
+use eigenshift_env::cache::Cache;
+use eigenshift_env::coalescer::Coalescer;
 use eigenshift_env::{Env, Pool};
-use eigenshift_ledger::Rules;
-use eigenshift_types::{Address, B256, NodePublicKey, Registry, Service, SigningDomain, TaskSpec};
+use eigenshift_types::{
+    Address, B256, Identity, NodePublicKey, Registry, Service, SigningDomain, TaskSpec, ledger_version,
+};
 use parking_lot::Mutex;
 
 use self::attempt::GuardRead;
@@ -53,7 +56,6 @@ use self::pins::{Pins, TermsError};
 use self::refusal::NoResponse;
 use self::terms::{FREE_REFERENCE_LAG, Terms};
 use self::trust::Trust;
-use crate::Identity;
 use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
@@ -61,8 +63,6 @@ use crate::logic::Callbacks;
 use crate::logic::versions::LoadedVersions;
 use crate::signing::guard::Guard;
 use crate::signing::guard::locks::Question;
-use crate::util::cache::Cache;
-use crate::util::coalescer::Coalescer;
 
 /// How far the true time may be ahead of the newest block's timestamp, in milliseconds.
 const MAX_HEAD_AGE_MS: u64 = 30_000;
@@ -148,7 +148,7 @@ impl Authority {
     /// Fails while both the claimed and the pinned ledger version are too old to run. Older nodes sign there without locks.
     fn check_ledger_version(&self, claims: &Claims) -> Result<(), NoResponse> {
         let pinned = self.pins.terms().map_or(0, |terms| terms.ledger_version);
-        let is_runnable = Rules::of(pinned.max(claims.terms.ledger_version)).is_runnable();
+        let is_runnable = ledger_version::is_runnable(pinned.max(claims.terms.ledger_version));
         if is_runnable { Ok(()) } else { Err(NoResponse::later("the cluster's ledger version is too old")) }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::Observation;
 use eigenshift_types::{Address, B256, NodeId, OperatorSet, Quorums, TaskSpec, U256, frame, keccak256};
 
@@ -19,7 +20,6 @@ use crate::logic::observed::{
     Entry, InvalidObservations, MAX_LOGGED_AGE, ObservationError, ObservationRequest, Observed, Rules,
 };
 use crate::logic::{Callbacks, Observer, extra_time};
-use crate::telemetry::times::millis;
 
 /// The unit of a share of stake.
 const WHOLE: u64 = 1_000_000_000;

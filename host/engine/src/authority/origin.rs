@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
@@ -25,7 +26,6 @@ use crate::logic::numbering::{is_in_range, may_assign};
 use crate::logic::observed::plain_request;
 use crate::logic::triggers::{feeds, name_of, plan_event, schedule_of};
 use crate::logic::{Callbacks, Numbering, TaskSource, catch_panic};
-use crate::util::cache::Cache;
 
 pub(super) const CONTRACTS_INDEX: &str = "the task uses an index that only the contract may assign";
 pub(crate) const TASK_MISMATCH: &str = "its plugin derives a different task, or none, from the task's trigger";

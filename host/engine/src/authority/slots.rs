@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use eigenshift_config::Cron;
 use eigenshift_ledger::TriggerId;
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::Trigger;
 
 use super::origin::Origin;
@@ -12,7 +13,6 @@ use super::terms::CONSENT_ADVICE;
 use crate::chain::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS};
 use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::logic::{Schedule, TaskSource, extra_time};
-use crate::telemetry::times::millis;
 
 /// How far the clocks of two honest members can differ, in milliseconds: each is within 5 seconds of the majority's.
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 10_000;

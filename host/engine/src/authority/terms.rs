@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use eigenshift_ledger::Rules;
-use eigenshift_types::Quorums;
+use eigenshift_types::{Quorums, ledger_version};
 use serde::{Deserialize, Serialize};
 
 use super::contract::ContractTerms;
@@ -113,7 +112,7 @@ impl Terms {
             && thresholds.len() == numbers.len()
             && thresholds.iter().all(|threshold| (1..=100).contains(threshold))
             && self.max_reference_lag <= MAX_REFERENCE_LAG
-            && Rules::NEWEST.includes(self.ledger_version)
+            && ledger_version::is_known(self.ledger_version)
     }
 
     /// The terms that follow these when the ledger offers others.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::publishers::{Publishers, Shortfall};
 use eigenshift_types::{Address, B256, Service, frame, keccak256};
@@ -11,7 +12,6 @@ use super::Authority;
 use super::candidate::Cluster;
 use super::pins::TermsError;
 use super::refusal::NoResponse;
-use crate::util::cache::Cache;
 
 pub(crate) const BARRED: &str = "a version with `rollback = false` has replaced the task's bundle";
 

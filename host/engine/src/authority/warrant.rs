@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_types::logic::{self, CallError, Observation, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{B256, BlockRef, Bytes, SigningDomain};
+use eigenshift_types::{B256, BlockRef, Bytes, SignedResponse, SigningDomain};
 use futures::FutureExt;
 
 use super::attempt::{Attempt, Signed};
@@ -13,8 +13,8 @@ use crate::logic::long_calls::{CallKey, Limits, LongCalls, Ticket};
 use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, answer, catch_panic};
 use crate::signing::bls_key::BlsKey;
+use crate::signing::guard::GuardError;
 use crate::signing::guard::locks::Answer;
-use crate::signing::guard::{GuardError, SignedResponse};
 
 /// The right to answer one task. It holds everything that the plugin and the key receive, so no later change of the ledger can swap an
 /// input. Only [`Attempt`] creates one.

@@ -73,13 +73,13 @@ impl<'a> Open<'a> {
         };
         let events = state.queue.waiting.iter().map(|(id, known)| waiting(id.trigger(chain_id), Some(*id), known));
         let others = state.queue.durable.retries.iter().map(|(trigger, known)| waiting(trigger.clone(), None, known));
-        let is_first = |task: &&Task| match QuestionId::of_task(task) {
+        let is_first = |task: &&Task| match task.question_id() {
             Some(id) => !state.queue.waiting.contains_key(&id),
             None => !state.queue.durable.retries.contains_key(&task.trigger),
         };
         let first = state.unsettled_tasks().filter(is_first).map(|task| Self {
             trigger: task.trigger.clone(),
-            id: QuestionId::of_task(task),
+            id: task.question_id(),
             task: Some(task),
             waiting: None,
             time: task.spec.reference_time,

@@ -25,8 +25,9 @@ use super::statement::Admitted;
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
 pub use crate::peers::bodies::{Joined, MemberRecord};
+use eigenshift_ledger::reply::CommandError;
+
 use crate::peers::{approvals, messages};
-use crate::replication::ledger::CommandError;
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::RequestCode;
 

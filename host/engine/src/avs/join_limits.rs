@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_chain::registry::MAX_OPERATORS;
 use eigenshift_env::Env;
+use eigenshift_env::cache::Cache;
 use eigenshift_types::{Address, B256, OperatorSet, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
@@ -14,7 +15,6 @@ use zeroize::Zeroizing;
 
 use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
-use crate::util::cache::Cache;
 
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -60,7 +60,7 @@ impl Challenges {
 
 /// Milliseconds on the monotonic clock.
 fn now(env: &Env) -> u64 {
-    crate::telemetry::times::millis(env.clock.monotonic())
+    eigenshift_types::duration::millis(env.clock.monotonic())
 }
 
 /// Maximum number of concurrent registry lookups of unknown accounts.

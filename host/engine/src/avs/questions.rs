@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::{Command, State, TriggerId, majority};
 use eigenshift_types::{B256, CollectTree};
 use futures::future::join_all;
@@ -18,7 +19,6 @@ use crate::diagnosis::findings::{one_line, printable};
 use crate::diagnosis::headline::{Situation, headline};
 use crate::diagnosis::rules::Verdict;
 use crate::peers::messages;
-use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::status::stakes::needed_operators;
 use crate::status::{
@@ -257,7 +257,7 @@ impl AvsHandle {
         let (summary, Survey { total, open, triggers }) = self.survey_questions(MAX_OPEN);
         self.read(|state| {
             let tasks: BTreeMap<_, _> =
-                state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect_tree();
+                state.tasks.values().filter_map(|task| Some((task.question_id()?, task))).collect_tree();
             let request =
                 |id: &QuestionId| self.listed_request(&id.trigger(self.ctx.service.chain_id), tasks.get(id).copied());
             let closed = latest_closings(&state.queue.closed).into_iter();

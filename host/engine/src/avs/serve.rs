@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{AskHandler, Refusal};
+use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
+use eigenshift_types::duration::millis;
 use eigenshift_types::{NodeId, ResponseEnvelope};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -19,8 +21,6 @@ use crate::rpc::requests::{OLD_LEDGER, RequestCode, RequestError, refusal};
 use crate::tasks::create::{planned, standing};
 use crate::tasks::observe::parked;
 use crate::tasks::signer::batch_relay;
-use crate::telemetry::times::millis;
-use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 /// False for requests that idle members send routinely, and whose replies do not depend on the newest block. They commit
 /// a node to nothing, so it also serves them on an old ledger.

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::Group;
+use eigenshift_env::coalescer::Coalescer;
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::{Publishers, State};
-use eigenshift_types::{Amount, B256, CollectTree, NodeKey, Service, SignedJoin};
+use eigenshift_types::{Amount, B256, CollectTree, Identity, NodeKey, Service, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -49,11 +51,11 @@ use crate::outbox::{Outbox, manager, reorgs};
 use crate::peers::screen::LedgerScreen;
 use crate::questions::backlog::Backlog;
 use crate::questions::{Queue, driver, intake, tally};
-use crate::replication::ledger::{Identity, LedgerClient};
+use crate::replication::ledger::LedgerClient;
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
-use crate::settings::terms::releases;
-use crate::settings::{Ballot, terms};
+use crate::settings::Ballot;
+use crate::settings::terms::{self, releases};
 use crate::shared_map::{MapKeeper, keeper};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::evidence::{EvidenceError, EvidenceStore};
@@ -63,10 +65,9 @@ use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::observe::service::ObservationService;
-use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::repeats::Repeats;
-use crate::tasks::respond::{prune, release};
+use crate::tasks::respond::{Responder, prune, release};
 use crate::tasks::runner::Runner;
 use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::submit::Submitter;
@@ -78,8 +79,6 @@ use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::history::Recorder;
-use crate::util::coalescer::Coalescer;
-use crate::util::json_file::JsonFile;
 
 /// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One aggregate signature
 /// check then covers all of them, which saves a small cluster a tenth of its CPU time. No certificate waits for this delay. It

@@ -12,8 +12,9 @@ use eigenshift_types::{B256, BlockRef, Join, NodeId, NodeKey, NodeSignature, Sig
 
 use super::join::{JoinError, Joined, Joins};
 pub use crate::peers::bodies::ProvenJoin;
+use eigenshift_env::cache::Cache;
+
 use crate::peers::{approvals, messages};
-use crate::util::cache::Cache;
 
 /// How long a join authorization is valid, in chain time.
 const LIFETIME_SECS: u64 = 7 * 24 * 3600;

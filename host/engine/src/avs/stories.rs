@@ -16,13 +16,13 @@ use super::view::VERIFY_TIMEOUT;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{EndedAttempt, Report, one_line, printable};
 use crate::diagnosis::rules::{Seat, Verdict};
+use crate::logic::payloads::{SEARCHED_BYTES, mentions, shortened};
 use crate::status::{
     AttemptRecord, Explanation, History, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Range, Signers, Story,
 };
 use crate::telemetry::answers::Answer;
 use crate::telemetry::history::Sample;
-use crate::util::payloads::{SEARCHED_BYTES, mentions, shortened};
 
 const MAX_ROWS: usize = 100;
 const MAX_SEARCH_BYTES: usize = 128;
@@ -96,7 +96,7 @@ impl<'a> Entry<'a> {
             Phase::Closed(Outcome::Failed { reason }) => (QuestionState::Closed, None, Some(reason.as_str())),
             _ => (QuestionState::Closed, None, Some("its last attempt has expired")),
         };
-        let id = QuestionId::of_task(task);
+        let id = task.question_id();
         let time = task.spec.reference_time;
         Self {
             question: Open { trigger: task.trigger.clone(), id, task: Some(task), waiting: None, time },

@@ -84,7 +84,7 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
     let mut cursor = durable.sweep.map_or(from, |sweep| sweep.min(from));
     queue.marks.append(&mut durable.history);
     for task in state.tasks.values() {
-        let Some(id) = QuestionId::of_task(task) else { continue };
+        let Some(id) = task.question_id() else { continue };
         if task.is_unsettled() {
             queue.waiting.entry(id).or_insert(Waiting { time: task.spec.reference_time, ..Waiting::default() });
         } else if !state.marks_events() && id.position >= from {
@@ -258,7 +258,7 @@ impl AvsHandle {
         let mut open = OpenAtLoss::default();
         let newest = self.list_open_questions(&plan.queue, head.number, &mut open).await?;
         // The successor also meets the answered questions whose marks do not fit.
-        let retained = self.read(|state| state.tasks.values().rev().find_map(QuestionId::of_task));
+        let retained = self.read(|state| state.tasks.values().rev().find_map(Task::question_id));
         let newest = newest.or_else(|| retained.filter(|_| plan.queue.marks.len() >= MAX_MARKS));
         let are_answered = self.can_detect_answered_questions(logic.as_ref(), newest, head).await?;
         open.are_answered = are_answered;
@@ -350,7 +350,7 @@ impl AvsHandle {
         }
         // The contract may have an answer for a task that is still unsettled in this node's ledger.
         let samples: Vec<(QuestionId, TaskSpec)> = self.read(|state| {
-            let questions = || state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task)));
+            let questions = || state.tasks.values().filter_map(|task| Some((task.question_id()?, task)));
             let answered =
                 questions().rfind(|(_, task)| matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })));
             let samples = answered.into_iter().chain(questions()).take(MAX_SAMPLES);

@@ -8,7 +8,7 @@ use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::Signable;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256, Bytes, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, Bytes, SignedResponse, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::chain::operator_sets::Scope;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
-use crate::signing::guard::{Guard, GuardError, SignedResponse};
+use crate::signing::guard::{Guard, GuardError};
 use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::dry_call;
 
@@ -148,7 +148,7 @@ fn name_of(task: &Task) -> String {
     match &task.trigger {
         TriggerId::Timer { name, start } => format!("{}@{start}", name.escape_debug()),
         TriggerId::Request { key } => key.escape_debug().to_string(),
-        TriggerId::Event { .. } => QuestionId::of_task(task).map(|id| id.to_string()).unwrap_or_default(),
+        TriggerId::Event { .. } => task.question_id().map(|id| id.to_string()).unwrap_or_default(),
     }
 }
 
@@ -262,11 +262,11 @@ impl AvsHandle {
             task: Some(task.spec.index),
             table_time: task.spec.table_time,
             has_waited: task.created_at != task.first_created_at
-                || QuestionId::of_task(task).is_some_and(|id| state.queue.waiting.contains_key(&id)),
+                || task.question_id().is_some_and(|id| state.queue.waiting.contains_key(&id)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
             has_lost_guard: is_lost(task.first_created_at)
                 || ctx.guard.may_have_forgotten(&task.trigger, &task.spec)
-                || QuestionId::of_task(task).is_some_and(is_older),
+                || task.question_id().is_some_and(is_older),
         });
         let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
         let deferred = state.queue.waiting.iter().filter(|(_, waiting)| waiting.task.is_none());

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use eigenshift_chain::Signer;
 use eigenshift_chain::signer::sign_join;
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::{B256, Join, NodeId, SignedJoin};
 
 use super::join::{JoinError, Urls, probe};
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::replication::ledger::CommandError;
 use crate::rpc::http::HttpClient;
 
 pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator authorize`, \

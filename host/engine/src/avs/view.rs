@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{self, Observation, Usage};
 use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
 use futures::future::{join_all, join3};
@@ -21,7 +22,7 @@ use crate::status::{
 };
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
-use crate::telemetry::times::{Histogram, millis};
+use crate::telemetry::times::Histogram;
 
 /// Other queries of the public listener wait meanwhile.
 const FILTERS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::apply::bundles as rules;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_ledger::{Command, Refusal, State};
@@ -28,7 +29,6 @@ use crate::peers::approvals::{self, Approval};
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::telemetry::counters::Counter;
-use crate::util::json_file::JsonFile;
 
 /// Minimum time between two reports of this node that a bundle waits.
 const WAITING_REPORT_INTERVAL: Duration = Duration::from_secs(1);

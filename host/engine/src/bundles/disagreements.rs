@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use eigenshift_ledger::{Command, Phase, State, Task};
-use eigenshift_types::{B256, CollectTree, Outcome, ResponseKey, TaskIndex};
+use eigenshift_types::{B256, CollectTree, Outcome, ResponseKey, SignedResponse, TaskIndex};
 
 use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
 use crate::context::applications::ApplicationTasks;
-use crate::signing::guard::{GuardedTask, SignedResponse};
+use crate::signing::guard::GuardedTask;
 use crate::telemetry::counters::Counter;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

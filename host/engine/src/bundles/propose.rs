@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::{ProposeBundle, Publication};
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_types::{B256, Bundle, Bytes};
 
 use super::sources::Obstacle;
 use super::{Bundles, wanted};
 use crate::logic::versions::BundleStore;
-use crate::replication::ledger::{CommandError, LedgerClient};
+use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{RequestCode, RequestError};
 
 fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_types::logic::{CallError, Observation, Signable, Task};
-use eigenshift_types::{B256, CollectTree, ResponseKey, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, CollectTree, ResponseKey, SignedResponse, SigningDomain, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -18,10 +19,8 @@ use super::Bundles;
 use super::sources::are_readable;
 use crate::context::AvsContext;
 use crate::logic::versions::ShadowLogic;
-use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
 use crate::telemetry::counters::Counter;
-use crate::util::cache::Cache;
 
 /// Maximum number of tasks queued for comparison. Further tasks are skipped.
 const MAX_QUEUED_SAMPLES: usize = 64;

@@ -12,11 +12,10 @@ use std::time::Duration;
 use eigenshift_chain::registry::permissions;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_env::Env;
+use eigenshift_env::cache::Cache;
 use eigenshift_types::{Address, ClusterId, NodeId, NodePublicKey, Registry, Service, SignedJoin};
 use futures::future::join_all;
 use parking_lot::Mutex;
-
-use crate::util::cache::Cache;
 
 /// Interval at which each delegated member is checked, with or without tasks.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

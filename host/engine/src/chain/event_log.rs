@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eigenshift_chain::pace::{Pace, Tolerance};
 use eigenshift_chain::{Chain, Error, LogQuery, Receipt};
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, EventLog};
@@ -13,7 +14,6 @@ use eigenshift_types::{B256, BlockRef, EventLog};
 use super::feed::{Event, Feed};
 use super::pruned::{self, PrunedLogs};
 use super::source_events::{self, SourceReader};
-use crate::util::cache::Cache;
 
 /// Maximum block range of one query. It must exceed the [`Pager::overlap`].
 const MAX_SPAN: Tolerance = Tolerance::new(MAX_SPAN_BLOCKS, Duration::from_secs(400));

@@ -9,16 +9,16 @@ use eigenshift_aggregation::Operators;
 use eigenshift_bls::Curve;
 use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::table::{self, Table};
-use eigenshift_chain::registry::transport;
-use eigenshift_chain::{Chain, Error, Header, registry};
+use eigenshift_chain::registry::{self, transport};
+use eigenshift_chain::{Chain, Error, Header};
 use eigenshift_env::Env;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, B256, CollectTree, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
 use self::tables::TableStore;
-use crate::util::cache::Cache;
-use crate::util::flights::Flights;
+use crate::chain::flights::Flights;
 
 /// Capacity of each cache.
 const MAX_CACHED: usize = 32;

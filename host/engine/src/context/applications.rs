@@ -1,9 +1,8 @@
 //! Recognizes the tasks that applications have requested.
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::B256;
-
-use crate::util::cache::Cache;
 
 /// Number of transactions that create tasks on chain which a member remembers after their plans have closed.
 const MAX_REMEMBERED_TRANSACTIONS: usize = 1024;

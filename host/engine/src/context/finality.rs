@@ -1,10 +1,9 @@
 //! What this node knows about answers that are not final yet.
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::BlockRef;
 use parking_lot::Mutex;
-
-use crate::util::cache::Cache;
 
 /// A question whose entry is evicted merely waits longer.
 const MAX_SIGHTINGS: usize = 4096;

@@ -8,6 +8,7 @@ pub(crate) mod fees;
 pub(crate) mod finality;
 pub(crate) mod members;
 mod old_ledger;
+pub(crate) mod since;
 pub(crate) mod slow;
 pub(crate) mod trial;
 
@@ -24,7 +25,7 @@ use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{
-    Address, CollectTree, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic,
+    Address, CollectTree, Identity, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -40,6 +41,7 @@ use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
 use crate::context::finality::FinalAnswers;
+use crate::context::since::Since;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::diagnosis::findings::Findings;
@@ -48,11 +50,10 @@ use crate::logic::long_calls::LongCalls;
 use crate::logic::observed::Observed;
 use crate::logic::refusals::Refusals;
 use crate::logic::versions::LoadedVersions;
-use crate::replication::ledger::{Identity, LedgerClient};
+use crate::replication::ledger::LedgerClient;
 use crate::signing::guard::Guard;
 use crate::telemetry::counters::{Counter, Counters};
 use crate::telemetry::history::Recorder;
-use crate::util::since::Since;
 
 /// How long work waits for a new head. It is half the time in which a member must reply to a ping.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);

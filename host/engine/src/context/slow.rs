@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use eigenshift_types::{B256, CollectTree, TaskSpec};
 
 use super::AvsContext;
 use crate::logic::extra_time;
-use crate::telemetry::times::millis;
-use crate::util::cache::Cache;
 
 const MAX_FETCHED: usize = 64;
 const MAX_ASKED: usize = 1024;

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{B256, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::causes::Cause;
-use crate::util::cache::Cache;
 
 /// Exceeds the number of questions that can wait or run with the default settings.
 const MAX_OPEN: usize = 70_000;
@@ -248,7 +248,7 @@ impl Findings {
         Report {
             signed_ms: finding
                 .signature
-                .map(|signature| crate::telemetry::times::millis(now.saturating_sub(signature.at))),
+                .map(|signature| eigenshift_types::duration::millis(now.saturating_sub(signature.at))),
             fingerprint: finding.signature.filter(|signature| signature.is_public).map(|known| known.fingerprint),
             // A failed call also fails the check around it, which has only its text.
             response: finding.call.as_ref().or(finding.check.as_ref()).cloned(),

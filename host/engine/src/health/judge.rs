@@ -8,6 +8,7 @@ use std::time::Duration;
 use eigenshift_chain::Signer;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::HealthIssue;
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_types::NodeId;
 
 use super::Health;
@@ -16,7 +17,6 @@ use crate::context::fees::nobody_can_pay;
 use crate::outbox::spending::PaymentError;
 use crate::outbox::{Funds, Unpaid};
 use crate::peers::{self, messages};
-use crate::replication::ledger::CommandError;
 use crate::signing::bls_key::BlsSigner;
 use crate::telemetry::counters::Counter;
 

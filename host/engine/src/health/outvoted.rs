@@ -5,13 +5,11 @@
 use std::time::Duration;
 
 use eigenshift_chain::EndpointStatus;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::{Phase, Task};
 use eigenshift_state::Step;
-use eigenshift_types::{Address, B256, Certificate, Outcome, ResponseKey, TaskIndex, frame, keccak256};
+use eigenshift_types::{Address, B256, Certificate, Outcome, ResponseKey, SignedResponse, TaskIndex, frame, keccak256};
 use parking_lot::Mutex;
-
-use crate::signing::guard::SignedResponse;
-use crate::util::cache::Cache;
 
 /// Equals the default limit of open tasks.
 const MAX_RESPONSES: usize = 256;

@@ -8,8 +8,8 @@ use eigenshift_ledger::settings::Mode;
 use super::Health;
 use super::rules::{Evidence, Verdict};
 use crate::context::AvsContext;
+use crate::context::since::Since;
 use crate::telemetry::counters::Counter;
-use crate::util::since::Since;
 
 /// The values that change when the leader makes progress. Tasks count as progress only in the rotation mode `leadership`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,16 +6,15 @@ use std::time::Duration;
 use eigenshift_chain::pace::Pace;
 use eigenshift_consensus::PeerHealth;
 use eigenshift_ledger::command::{Command, ComplaintKind, HealthIssue};
-use eigenshift_ledger::rotation;
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::state::{Complaints, TaskId};
-use eigenshift_ledger::{Member, Phase, State, Task};
+use eigenshift_ledger::{Member, Phase, State, Task, rotation};
 use eigenshift_types::{B256, BlockRef, NodeId, Outcome, TaskIndex};
 
 use crate::chain::confirmed::MAX_ENDPOINT_LAG;
 use crate::context::Timeouts;
+use crate::context::since::Since;
 use crate::context::slow::{Elapsed, extend};
-use crate::util::since::Since;
 
 /// Members notice a change of the gas price at slightly different times. A task leaves an aggregator that cannot pay only
 /// after another member has been able to for this long.

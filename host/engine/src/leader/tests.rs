@@ -15,8 +15,8 @@ use eigenshift_types::{B256, NodeId, Outcome};
 use super::membership::{Change, Group, missing_changes};
 use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use crate::context::Timeouts;
+use crate::context::since::Since;
 use crate::replication::replica::peer;
-use crate::util::since::Since;
 
 const TIMEOUTS: Timeouts = Timeouts {
     down_after: Duration::from_secs(3),

@@ -1,9 +1,8 @@
 //! Remembers what a deterministic callback has returned, so that a node in several roles calls it once for each input.
 
+use eigenshift_env::cache::Cache;
 use eigenshift_types::{B256, frame, keccak256};
 use serde::Serialize;
-
-use crate::util::cache::Cache;
 
 /// The default of `max-open-tasks`.
 const MAX_RESULTS: usize = 256;

@@ -17,6 +17,7 @@ pub(crate) mod long_calls;
 mod memo;
 pub(crate) mod numbering;
 pub mod observed;
+pub(crate) mod payloads;
 #[cfg(feature = "wasm")]
 mod reader;
 pub(crate) mod refusals;

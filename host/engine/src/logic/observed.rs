@@ -12,14 +12,13 @@ use std::time::Duration;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{Observation, Task};
 use eigenshift_types::{
-    Address, B256, BlockRef, Bytes, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet, Quorums,
-    Service, TaskSpec, U256, frame, keccak256,
+    Address, B256, BlockRef, Bytes, Identity, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet,
+    Quorums, Service, TaskSpec, U256, frame, keccak256,
 };
 use serde::{Deserialize, Serialize};
 
 use super::Callbacks;
 use crate::chain::operator_sets::missing_stake;
-use crate::replication::ledger::Identity;
 
 /// How long a node keeps returning the same observed value for a trigger. This stops a leader from asking repeatedly to select a favourable
 /// value.

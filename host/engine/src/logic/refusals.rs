@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
 use eigenshift_types::logic::{Blame, CallError};
 use parking_lot::Mutex;
-
-use crate::util::cache::Cache;
 
 /// Maximum number of remembered triggers. It exceeds the number of questions that can be waiting or open at once with the default settings.
 const MAX_TRIGGERS: usize = 70_000;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::State;
 use eigenshift_types::logic::{CallError, EventFilter, Observation, Signable, Subscription, Task};
 #[cfg(feature = "openapi")]
@@ -15,8 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
 use super::{Callbacks, Observer};
-use crate::util::cache::Cache;
-use crate::util::payloads::PayloadTypes;
+use crate::logic::payloads::PayloadTypes;
 
 /// When the entry expires (monotonic), and a version's filters unless its call failed.
 type ShownFilters = (Duration, Option<Vec<EventFilter>>);

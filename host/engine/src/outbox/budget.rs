@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::B256;
-
-use crate::util::cache::Cache;
 
 /// From this many wasted transactions on, each further one waits for a backoff.
 const MAX_WASTED: usize = 3;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use eigenshift_chain::refunds::{self, LossReason, Mined, Outcome};
 use eigenshift_chain::{Chain, Error, Fees, SignedTransaction, networks};
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_types::logic::TransactionError;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
@@ -19,7 +20,6 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::day::{Day, add};
-use crate::util::json_file::JsonFile;
 
 /// Maximum number of nonces awaiting a receipt. Beyond this limit, the lowest ones count as paid at their maximum cost.
 const MAX_OPEN: usize = 1024;

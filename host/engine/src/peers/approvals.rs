@@ -7,7 +7,7 @@ use std::future::Future;
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::command::{Claim, Command};
 use eigenshift_ledger::{State, majority};
-use eigenshift_types::{NodeId, NodeSignature, Outcome};
+use eigenshift_types::{Identity, NodeId, NodeSignature, Outcome};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -16,7 +16,6 @@ use super::client::{PeerError, Pending, ask};
 use super::messages;
 use super::request::{Request, Timed};
 use crate::context::AvsContext;
-use crate::replication::ledger::Identity;
 use crate::rpc::requests::RequestError;
 
 pub(crate) type Approvals = Vec<(NodeId, NodeSignature)>;

@@ -299,7 +299,7 @@ impl ChainBacklog {
         let observed = ctx.ledger.read(|state| ctx.observed_triggers(state));
         for (id, WatchedQuestion { time, deadline }) in watched {
             let intake = ctx.ledger.read(|state| state.intake(&id));
-            let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
+            let is_earlier = |task: &Task| task.question_id().is_some_and(|other| other < id);
             let is_asked = observed.contains(&id.trigger(ctx.service.chain_id));
             let next = match review.next_deadline(&id, intake, is_asked, deadline, now) {
                 next if next.is_none_or(|next| now < next.at) => next,

@@ -46,7 +46,7 @@ pub(super) struct Answer {
 
 impl Answer {
     fn task(self, state: &State) -> Option<&Task> {
-        state.tasks.get(&self.index?).filter(|task| QuestionId::of_task(task) == Some(self.id))
+        state.tasks.get(&self.index?).filter(|task| task.question_id() == Some(self.id))
     }
 }
 
@@ -118,7 +118,7 @@ impl Unconfirmed {
             let (ends, closings) = seen.unwrap_or((view.reported_ends, queue.closings));
             let own = state.ended_since(ends).filter(|task| seen.is_some() || !is_overdue(state, task, view.head_time));
             let own = own.filter_map(|task| {
-                Some((mined_in(task)?.min(view.head), QuestionId::of_task(task)?, Some(task.spec.index), Some(ends)))
+                Some((mined_in(task)?.min(view.head), task.question_id()?, Some(task.spec.index), Some(ends)))
             });
             let closed = queue.closed.iter().rev().zip(closings..queue.closings).map(|(closed, _)| closed);
             let foreign = closed.filter(|closed| closed.why == Closing::Answered);

@@ -107,7 +107,7 @@ pub(super) fn next(state: &State, view: &View<'_>, local: &mut LocalState) -> Pl
     local.schedule.see(state, view);
     for id in std::mem::take(&mut local.retry_requests) {
         local.schedule.retry_now(id, state, view);
-        let running = state.live_tasks().filter(|task| id.is_none() || QuestionId::of_task(task) == id);
+        let running = state.live_tasks().filter(|task| id.is_none() || task.question_id() == id);
         local.maybe_unlocked.extend(running.map(Task::id));
     }
     let mut pass = Pass { state, view, local, plan: Plan::default() };
@@ -246,7 +246,7 @@ impl Pass<'_> {
         local.next_overdue_scan = view.now + scan_interval(state.queue.waiting.len());
         local.next_checks.retain(|_, due| view.now < *due);
         let open = state.live_tasks().filter(|task| task.phase == Phase::Open);
-        let open = open.filter_map(|task| Some((Subject::Event(QuestionId::of_task(task)?), task.spec.reference_time)));
+        let open = open.filter_map(|task| Some((Subject::Event(task.question_id()?), task.spec.reference_time)));
         let idle = Subject::all_waiting(state)
             .filter(|(_, waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task)));
         let all = open.chain(idle.map(|(subject, waiting)| (subject, waiting.time)));

@@ -60,7 +60,7 @@ pub(super) enum Subject {
 
 impl Subject {
     pub const fn of(task: &Task) -> Self {
-        match (QuestionId::of_task(task), &task.trigger) {
+        match (task.question_id(), &task.trigger) {
             (Some(id), _) => Self::Event(id),
             (None, TriggerId::Timer { .. }) => Self::Slot(task.spec.index),
             (None, _) => Self::Request(task.spec.index),

@@ -8,9 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use eigenshift_consensus::{Group, ProposeError};
 use eigenshift_env::Env;
+use eigenshift_env::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS};
 use eigenshift_ledger::group::CommandGroup;
+pub use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
+pub use eigenshift_types::Identity;
 use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -18,30 +21,19 @@ use tokio::sync::watch;
 use crate::replication::previews::Certificates;
 use crate::replication::replica::Replica;
 use crate::rpc::requests::{OLD_LEDGER, RequestCode};
-use crate::util::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS, linger};
 
-/// Identifies this node in one cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
-    pub node: NodeId,
-    pub cluster: ClusterId,
-    /// Recovering a cluster starts a new epoch.
-    pub epoch: Epoch,
-}
+const _: () = assert!(MAX_GROUP_ITEMS <= eigenshift_ledger::group::MAX_GROUP_COMMANDS);
 
-/// Why a command did not change the ledger.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum CommandError {
-    /// The ledger's rules forbid the command. `code` is that of [`eigenshift_ledger::Refusal::code`].
-    #[error("refused ({code}): {message}")]
-    Refused { code: String, message: String },
-    /// The outcome is unknown: the command may still be committed. Read the state before proposing it again.
-    #[error("no leader accepted the command within {0:?}; it may still be committed")]
-    NoLeader(Duration),
-    #[error("the command exceeds the maximum log entry size")]
-    TooLarge,
-    #[error("the group has stopped on this node")]
-    Stopped,
+/// With fewer uncertified tasks, nothing waits.
+const MIN_LOAD_TASKS: usize = 8;
+/// About a third of the CPU time that a node spends on a task, so the node has other work during the wait.
+const LINGER_PER_TASK: Duration = Duration::from_micros(300);
+const MAX_LINGER: Duration = Duration::from_millis(60);
+
+/// How long a group waits for further items. `None` if each item should be sent at once.
+fn linger(tasks: usize) -> Option<Duration> {
+    let linger = LINGER_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+    (tasks >= MIN_LOAD_TASKS).then_some(linger.min(MAX_LINGER))
 }
 
 pub(crate) type Proposed = Result<Option<Accepted>, CommandError>;
@@ -273,5 +265,10 @@ mod tests {
         assert!(CommandIds::new(5_001).next(0).0 > last);
         let set_back = CommandIds::new(4_000);
         assert_eq!([set_back.next(last).0, set_back.next(last).0], [last + 1, last + 2]);
+    }
+
+    #[test]
+    fn only_a_loaded_cluster_lingers() {
+        assert_eq!([1, 7, 10, usize::MAX].map(linger), [None, None, Some(Duration::from_millis(3)), Some(MAX_LINGER)]);
     }
 }

@@ -64,11 +64,10 @@ mod tests {
     use eigenshift_ledger::Command;
     use eigenshift_ledger::settings::Mode;
     use eigenshift_testing::ledger::{Sim, key};
-    use eigenshift_types::{Bytes, Certificate};
+    use eigenshift_types::{Bytes, Certificate, SignedResponse};
 
     use super::*;
     use crate::replication::replica::Replica;
-    use crate::signing::guard::SignedResponse;
 
     #[test]
     fn only_a_verified_certificate_for_this_nodes_own_response_is_an_early_result() {

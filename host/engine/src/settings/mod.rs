@@ -36,10 +36,11 @@ pub use crate::authority::terms::Terms;
 use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;
+use eigenshift_env::json_file::JsonFile;
+
 use crate::peers::sample::sample;
 use crate::peers::{self, approvals, messages};
 use crate::status::ProposedSettings;
-use crate::util::json_file::JsonFile;
 use keys::differences;
 pub use keys::{deadline_key, keys, threshold_key};
 use rules::UpgradeBlocker;

@@ -15,12 +15,12 @@ use eigenshift_types::{Address, B256, Bytes};
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
+use crate::logic::payloads::decode_state;
 use crate::logic::shared_map::Store;
 use crate::logic::versions::PART_BYTES;
 use crate::peers::bodies::{Part, PartRequest};
 use crate::rpc::requests::RequestCode;
 use crate::status::{StateProof, StateStatus};
-use crate::util::payloads::decode_state;
 
 /// Why a node gives no proof or listing of the shared map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

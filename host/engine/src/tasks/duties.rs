@@ -7,8 +7,8 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{CollectTree, NodeId, ResponseKey, TaskIndex};
 
+use crate::context::since::Since;
 use crate::tasks::certificates::new_certificates::NewCertificates;
-use crate::util::since::Since;
 
 /// Node-local inputs, in addition to the ledger.
 pub(crate) struct LocalState<'a> {

@@ -5,12 +5,12 @@
 
 use eigenshift_chain::Error as ChainError;
 use eigenshift_env::threads::PoolClosed;
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{CallError, ProcessError, TransactionError};
 use tokio::task::JoinError;
 
 use crate::outbox::IntentError;
-use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{Dependency, RequestError};
 use crate::signing::guard::GuardError;
 use crate::telemetry::failures::Failure;

@@ -94,7 +94,7 @@ impl EndedTask {
 
 /// The task's question, slot or request, if it waits. A question may wait without its task.
 fn waiting<'a>(state: &'a State, task: &Task) -> Option<&'a Waiting> {
-    state.queue.waiting_for(task).or_else(|| state.queue.waiting.get(&QuestionId::of_task(task)?))
+    state.queue.waiting_for(task).or_else(|| state.queue.waiting.get(&task.question_id()?))
 }
 
 /// Whether an attempt has ended only because the plugin has asked for a later one. That is no failure.
@@ -129,7 +129,7 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
     } else {
         sample.failures += 1;
         // A closing says whether it is a loss.
-        let has_closing = is_disposable(state, task) || QuestionId::of_task(task).is_some();
+        let has_closing = is_disposable(state, task) || task.question_id().is_some();
         sample.has_loss |= waiting.is_none() && !has_closing;
     }
     if waiting.is_none() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::failure::{FailedCall, FailureReport, REPORT_LIFETIME_MS};
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Command, State, Task, TriggerId};
@@ -28,7 +29,6 @@ use crate::tasks::sources::assess::find_event;
 use crate::tasks::sources::slots::slot_at;
 use crate::tasks::validate::check::check_operator_set;
 use crate::telemetry::counters::Counter;
-use crate::util::cache::Cache;
 
 /// Comparisons back off up to this interval: anybody can ask questions that fail, and a comparison may load a plugin.
 const MAX_COMPARE_INTERVAL: Duration = Duration::from_secs(30);

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use eigenshift_env::cache::Cache;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex};
+use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, SignedResponse, TaskIndex};
 use serde::{Deserialize, Serialize};
-
-use crate::signing::guard::SignedResponse;
-use crate::util::cache::Cache;
 
 /// What one operator did with one task, as its own node reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

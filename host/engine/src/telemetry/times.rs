@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_types::duration::millis;
 use eigenshift_types::{B256, Outcome, TaskIndex};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Maximum number of tasks whose times are retained. Live tasks are never evicted.
 const MAX_TASKS: usize = 256;

@@ -25,7 +25,7 @@ const PARKED_REASON_BYTES: usize = 48;
 const MAX_CLOSED: usize = 256;
 
 fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
-    QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.rules().has_question_queue())
+    state.tasks.get(&index)?.question_id().filter(|_| state.rules().has_question_queue())
 }
 
 /// Refuses a new task while the number of marks is at its limit, until the cursor catches up. An event before the last mark is never

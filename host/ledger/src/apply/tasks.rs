@@ -324,7 +324,7 @@ pub(super) fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: 
     if changes_source_event && trigger.source_event().is_some() {
         return None;
     }
-    if let Some(id) = QuestionId::of_task(known).filter(|_| state.rules().has_question_queue()) {
+    if let Some(id) = known.question_id().filter(|_| state.rules().has_question_queue()) {
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
         // Events before the cursor are beyond the reach of reorgs.
         let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id) && !changes_source_event;
@@ -360,7 +360,7 @@ pub(super) fn is_given_up(state: &State, task: &Task) -> bool {
 /// See [`State::contested_task`].
 pub(crate) fn contested_task(state: &State, index: TaskIndex, trigger: &TriggerId) -> Option<TaskId> {
     let known = replaceable_task(state, index, trigger).filter(|_| state.rules().replacements_need_approval())?;
-    (QuestionId::of_task(known).is_some() && !is_given_up(state, known)).then(|| known.id())
+    (known.question_id().is_some() && !is_given_up(state, known)).then(|| known.id())
 }
 
 /// Removes a task that is being replaced, and all references to it.

@@ -138,7 +138,7 @@ async fn the_events_of_a_block_share_log_entries_and_a_slow_or_invalid_one_holds
 
     let created = |count: u8| {
         move |state: &State| {
-            let log_and_entry = |task: &Task| Some((QuestionId::of_task(task)?.position.log_index, task.created_at));
+            let log_and_entry = |task: &Task| Some((task.question_id()?.position.log_index, task.created_at));
             let tasks: Vec<(u32, u64)> = state.tasks.values().filter_map(log_and_entry).collect();
             (tasks.len() == usize::from(count)).then_some(tasks)
         }

@@ -41,7 +41,7 @@ fn stall(cluster: &Cluster) -> u64 {
 async fn ask(cluster: &Cluster, contract: Address) -> TaskIndex {
     let tx = emit(cluster, &[contract]).await[0];
     let mined = |state: &State| {
-        let task = state.tasks.values().find(|task| QuestionId::of_task(task).is_some_and(|id| id.tx == tx))?;
+        let task = state.tasks.values().find(|task| task.question_id().is_some_and(|id| id.tx == tx))?;
         matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })).then_some(task.spec.index)
     };
     wait(cluster.handle(0), "the answer", mined).await
@@ -177,7 +177,7 @@ async fn a_plugin_that_refuses_to_submit_a_second_answer_does_not_reject_a_quest
     let handle = cluster.handle(0);
     probe.hold_answers();
     emit(&cluster, &[contract]).await;
-    let id = wait(handle, "its task", |state| state.tasks.values().find_map(QuestionId::of_task)).await;
+    let id = wait(handle, "its task", |state| state.tasks.values().find_map(Task::question_id)).await;
     until("the operator works on it", || probe.calls() > 0).await;
     mine(&cluster, 70).await;
     wait(handle, "the cursor passes it", |state| state.queue.has_passed(&id).then_some(())).await;

@@ -287,7 +287,7 @@ const fn has_replaced_another(task: &Task) -> bool {
 /// Finds a task that has replaced an earlier task. First moves the queue's cursor past its question, then closes that question as answered.
 fn close_as_answered(view: &View<'_>) -> Option<QueueChange> {
     let task = view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?;
-    let id = QuestionId::of_task(task)?;
+    let id = task.question_id()?;
     Some(match view.state.queue.has_passed(&id) {
         true => decline(view, id, Closing::Answered, task.spec.reference_time),
         false => QueueChange::Advance(Position { log_index: id.position.log_index + 1, ..id.position }),

@@ -53,7 +53,7 @@ impl Adversary {
         let index = task.spec.index;
         let block = task.spec.reference_block;
         let position = Position::start_of(block.number);
-        let question = QuestionId::of_task(task).unwrap_or(QuestionId { position, block_hash: block.hash, tx: hash });
+        let question = task.question_id().unwrap_or(QuestionId { position, block_hash: block.hash, tx: hash });
         let entries = json!([{ "task": task.id(), "digests": [hash] }]);
         // The victim's own signature, under a message with the adversary's node key.
         let key = operator.node_key()?;

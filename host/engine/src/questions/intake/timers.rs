@@ -7,6 +7,7 @@ use eigenshift_env::Backoff;
 use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
 use eigenshift_ledger::{Command, State, TriggerId};
 use eigenshift_types::CollectTree;
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::CallError;
 
 use crate::context::{AvsContext, Timeouts};
@@ -19,7 +20,6 @@ use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
 use crate::tasks::sources::slots::{CLOCK_CHECK_INTERVAL, Progress, Slot, newest_slot, slot_at};
 use crate::telemetry::counters::Counter;
-use crate::telemetry::times::millis;
 
 /// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
 /// leader uses a slot that early.

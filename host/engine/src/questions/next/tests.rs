@@ -84,7 +84,7 @@ impl Node {
 
     fn plan(&mut self) -> Plan {
         let Self { now, leads, is_healthy, is_contested, extra_time, refusal, .. } = *self;
-        let failure = &|task: &Task| Some((refusal(QuestionId::of_task(task)?)?, now));
+        let failure = &|task: &Task| Some((refusal(task.question_id()?)?, now));
         let head_time = now.as_secs();
         let view = View {
             now,
@@ -148,7 +148,7 @@ impl Node {
         task.spec.index = index;
         self.state.unsettled.remove(&index);
         self.state.unsettled.extend(task.is_live().then_some(index));
-        if let Some(waiting) = QuestionId::of_task(&task).and_then(|id| self.state.queue.waiting.get_mut(&id)) {
+        if let Some(waiting) = task.question_id().and_then(|id| self.state.queue.waiting.get_mut(&id)) {
             waiting.task = Some(index);
         }
         self.state.tasks.insert(index, task);

@@ -35,7 +35,7 @@ pub(super) fn accounted(state: &State, head: u64) -> impl Iterator<Item = Questi
         Phase::Closed(outcome) => *outcome == Outcome::Done,
         _ => true,
     };
-    let running = state.tasks.values().filter(is_under_way).filter_map(QuestionId::of_task);
+    let running = state.tasks.values().filter(is_under_way).filter_map(Task::question_id);
     let rejected = queue.durable.declined.iter().filter(|(_, declined)| declined.why == Closing::Rejected);
     let given_up = queue.closed.iter().filter(|closed| closed.why.leaves_unanswered()).map(|closed| closed.id);
     running.chain(queue.waiting.keys().copied()).chain(rejected.map(|(id, _)| *id)).chain(given_up)

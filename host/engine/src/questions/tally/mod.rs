@@ -20,6 +20,7 @@ use std::time::Duration;
 use alloy_sol_types::SolCall;
 use eigenshift_chain::avs_base::answerCall;
 use eigenshift_chain::{Chain, Error};
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Position;
 use eigenshift_types::logic::Transaction;
@@ -34,7 +35,6 @@ use crate::diagnosis::tally::TallyStatus;
 use crate::tasks::errors::StepError;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
-use crate::util::json_file::JsonFile;
 use book::Checkpoint;
 use reader::{Reader, Search};
 

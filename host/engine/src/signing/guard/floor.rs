@@ -32,8 +32,7 @@ impl Floor {
     /// The floor below which the cluster needs no more signatures.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let (events, others): (Vec<_>, Vec<_>) =
-            state.tasks.values().partition(|task| QuestionId::of_task(task).is_some());
+        let (events, others): (Vec<_>, Vec<_>) = state.tasks.values().partition(|task| task.question_id().is_some());
         let blocks = events.iter().map(|task| task.spec.reference_block.number);
         let blocks = blocks.chain(state.queue.waiting.keys().map(|id| id.position.block));
         let durable = &state.queue.durable;

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use eigenshift_env::Pool;
+use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_types::BlockRef;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, oneshot};
@@ -11,7 +12,6 @@ use tracing::Span;
 
 use super::locks::Answer;
 use super::{Guard, GuardError, GuardedTask, SignedResponse};
-use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 /// The arguments of one [`Guard::record`].
 pub(super) struct Write {

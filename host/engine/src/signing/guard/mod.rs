@@ -26,6 +26,7 @@ use eigenshift_env::Env;
 use eigenshift_env::database::{Journaled, Shared};
 use eigenshift_env::disk::is_corruption;
 use eigenshift_ledger::{Task, TriggerId};
+pub use eigenshift_types::SignedResponse;
 use eigenshift_types::{
     B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, TaskSpec, frame, keccak256,
 };
@@ -134,19 +135,6 @@ fn exists(env: &Env, path: &Path) -> Result<bool, GuardError> {
     let Some(parent) = path.parent() else { return Ok(false) };
     let entries = env.disk.list(parent).map_err(storage)?;
     Ok(entries.iter().any(|entry| entry.file_name() == path.file_name()))
-}
-
-/// One signed response of this operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SignedResponse {
-    pub key: ResponseKey,
-    /// The operator's response (`K`), as the AVS encoded it.
-    pub payload: Bytes,
-    pub digest: B256,
-    /// The AVS's extension of the response. The signature does not cover it.
-    pub extension: Bytes,
-    /// The BLS signature over `digest`, uncompressed. Empty on disk if a remote signer holds the key.
-    pub signature: Bytes,
 }
 
 /// The identity of a task in the guard.

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
+use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
 use futures::FutureExt;
@@ -16,7 +17,6 @@ use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::aggregate::window::policy_of;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::telemetry::counters::Counter;
-use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,

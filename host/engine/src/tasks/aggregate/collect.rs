@@ -19,10 +19,11 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
 pub use crate::peers::bodies::Ack;
+use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
+
 use crate::peers::charges::{INVALID_RESPONSE_FINE, RESPONSES};
 use crate::rpc::requests::RequestCode;
 use crate::telemetry::counters::Counter;
-use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,10 +1,8 @@
 //! The responses that this node's plugin has recently produced and validated. A certificate for one of them needs no further plugin call.
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_types::{B256, Bytes, Certificate, ResponseKey, frame, keccak256};
-
-use crate::signing::guard::SignedResponse;
-use crate::util::cache::Cache;
+use eigenshift_types::{B256, Bytes, Certificate, ResponseKey, SignedResponse, frame, keccak256};
 
 /// Equals the default limit of open tasks.
 const MAX_RESPONSES: usize = 256;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use eigenshift_ledger::command::{Attempt, Command, CreateTask};
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::{MAX_INDEX_STEP, TaskId};
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::{BlockRef, Bytes, NodeSignature, OperatorSet, TaskIndex, TaskSpec};
@@ -14,7 +15,6 @@ use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
 use crate::authority::refusal::NoResponse;
 use crate::logic::numbering::cluster_flag;
 use crate::peers::{approvals, messages};
-use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::observe::parked;

@@ -3,6 +3,7 @@
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::command::{Command, CreateTask};
+use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Accepted, Settings, State, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger};
@@ -17,7 +18,7 @@ use crate::chain::operator_sets::{Scope, TaskOperators};
 use crate::diagnosis::{causes, reason};
 use crate::logic::Callbacks;
 use crate::logic::numbering::cluster_flag;
-use crate::replication::ledger::{CommandError, Proposed};
+use crate::replication::ledger::Proposed;
 use crate::tasks::observe::gather::GatherError;
 use crate::tasks::submit::batch;
 use crate::tasks::validate::view::ClusterView;

@@ -352,7 +352,7 @@ impl TaskCreator {
     /// The ledger would hand over the index of a declined question, which needs it again after the next activation.
     async fn check_not_displacing(&self, task: &NewTask) -> Result<(), TriggerError> {
         let declined = self.ctx.ledger.read(|state| {
-            let id = QuestionId::of_task(state.tasks.get(&task.index?)?)?;
+            let id = state.tasks.get(&task.index?)?.question_id()?;
             state.queue.durable.declined.get(&id)?.former.map(|_| id)
         });
         let Some((id, logic)) = declined.zip(self.ctx.active_logic()) else { return Ok(()) };

@@ -14,6 +14,7 @@ use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{Blame, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
@@ -29,14 +30,12 @@ use crate::context::AvsContext;
 use crate::logic::Callbacks;
 use crate::logic::numbering::{check_plugin_index, may_assign};
 use crate::logic::observed::Observed;
-use crate::logic::triggers::plan_trigger;
-use crate::logic::triggers::{name_of, schedule_of, slot_number};
+use crate::logic::triggers::{name_of, plan_trigger, schedule_of, slot_number};
 use crate::signing::guard::locks::Question;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::validate::check::{check_index, task_of_event};
 use crate::tasks::validate::view::ClusterView;
-use crate::telemetry::times::millis;
 
 pub(super) struct Terms {
     pub attempt: Attempt,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
@@ -33,7 +34,6 @@ use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::view::ClusterView;
 use crate::telemetry::counters::Counter;
-use crate::util::cache::Cache;
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -302,7 +302,7 @@ impl ObservationService {
     /// the Unix time `newest`, in milliseconds.
     pub(crate) async fn refuse(&self, task: &Task, is_retry: bool, why: &str, newest: u64) -> NoResponse {
         let ctx = &self.ctx;
-        let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
+        let uptime = eigenshift_types::duration::millis(ctx.now().saturating_sub(self.started));
         let ran_at_observation_time = !is_retry && newest.saturating_add(uptime) >= self.time();
         let why = format!("the task's observations are invalid: {why}");
         if !ran_at_observation_time {

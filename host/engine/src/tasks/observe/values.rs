@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{CallError, DEFAULT_CALL_TIME};
 use eigenshift_types::{B256, BlockRef, Bytes, keccak256};
 use futures::FutureExt;
@@ -21,10 +22,9 @@ use crate::context::AvsContext;
 use crate::health::Health;
 use crate::logic::long_calls::{CallKey, Finished, Limits, Stage};
 use crate::logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETIME, signed};
+use crate::logic::payloads::SEARCHED_BYTES;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::telemetry::counters::Counter;
-use crate::telemetry::times::millis;
-use crate::util::payloads::SEARCHED_BYTES;
 
 pub(super) const MAX_OBSERVATIONS: usize = 4096;
 /// Maximum number of ordinary calls that are queued or running.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{AskError, Group, Refusal};
-use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, TaskIndex, frame};
+use eigenshift_env::coalescer::Coalescer;
+use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, SignedResponse, TaskIndex, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
 
@@ -13,12 +14,10 @@ use crate::peers::request::DecodeError;
 use crate::peers::{self, PeerError, messages};
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::RequestCode;
-use crate::signing::guard::SignedResponse;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
-use crate::util::coalescer::Coalescer;
 
 /// Responses leave the signing guard together, so they need only a fraction of the usual linger.
 const LINGER_DIVISOR: u32 = 8;

@@ -35,7 +35,7 @@ impl Responder {
             Err(error) => error,
         };
         self.note_result(task, Some(&error));
-        if let (Some(id), CallError::InvalidTask(_)) = (QuestionId::of_task(task), &error) {
+        if let (Some(id), CallError::InvalidTask(_)) = (task.question_id(), &error) {
             (self.suggest_closing)(id);
         }
         failures::report(&self.bundles, &task.spec, &SignError::Call(error.clone()));

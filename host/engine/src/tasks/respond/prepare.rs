@@ -4,7 +4,7 @@ use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, NodeId};
+use eigenshift_types::{B256, NodeId, SignedResponse};
 use futures::FutureExt;
 use futures::future::{OptionFuture, try_join};
 
@@ -14,7 +14,6 @@ use crate::authority::refusal::{NoResponse, Unsigned};
 use crate::bundles::failures;
 use crate::diagnosis::findings::Step;
 use crate::logic::signer::SignError;
-use crate::signing::guard::SignedResponse;
 use crate::signing::guard::blocked::Blocker;
 use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::check_not_barred;
@@ -33,7 +32,7 @@ impl Responder {
         let has_lost_guard = ctx.ledger.read(|state| {
             let is_older = |id: QuestionId| predates_guard(state, ctx.guard.created_at_block, id.position.block);
             has_lost_guard(state, node, ctx.guard.predecessor, task.first_created_at)
-                || QuestionId::of_task(task).is_some_and(is_older)
+                || task.question_id().is_some_and(is_older)
         });
         let signed = match attempt.action() {
             Action::Answer => self.sign_new(task, &attempt, has_lost_guard).await?,
@@ -94,7 +93,7 @@ impl Responder {
         let is_restricted = has_lost_guard && stored.index.is_none() && !stored.permit.accepts_lost_guard;
         let certified = is_restricted.then(|| self.certified_digests(task)).transpose()?;
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
-        let question = QuestionId::of_task(task);
+        let question = task.question_id();
         // The checks read the chain concurrently. Their errors rank in the order in which they are examined.
         let is_open = OptionFuture::from(question.map(|id| Box::pin(self.check_question(id, task, logic.as_ref()))));
         let (warrant, is_open) = match try_join(Box::pin(attempt.authorize()), is_open.map(Ok)).await {
@@ -144,7 +143,7 @@ impl Responder {
             Repeat::Signed(signed) => return Ok(signed),
             Repeat::Unsigned(draft) => draft,
         };
-        if let Some(id) = QuestionId::of_task(task) {
+        if let Some(id) = task.question_id() {
             let logic = self.ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
             self.check_question(id, task, logic.as_ref()).await?;
         }

@@ -3,11 +3,10 @@
 //! The voter in between is not trusted: the aggregator signs its request, and verifies the signature in the reply.
 
 use eigenshift_ledger::State;
-use eigenshift_types::{NodeId, NodeKey, NodePublicKey, frame};
+use eigenshift_types::{Identity, NodeId, NodeKey, NodePublicKey, frame};
 
 use crate::peers::bodies::{BatchEntry, BatchReply, RelayedBatch};
 use crate::peers::{self, messages};
-use crate::replication::ledger::Identity;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::signer::batch_signer::BatchSigner;
 

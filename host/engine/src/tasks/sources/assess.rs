@@ -106,8 +106,7 @@ pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: B
 /// Whether a task belongs to a question whose deadline has passed.
 pub(crate) fn is_past_deadline(ctx: &AvsContext, task: &Task) -> bool {
     let now = ctx.chain.heads().borrow().timestamp;
-    QuestionId::of_task(task).is_some()
-        && ctx.ledger.read(|state| state.is_past_deadline(task.spec.reference_time, now))
+    task.question_id().is_some() && ctx.ledger.read(|state| state.is_past_deadline(task.spec.reference_time, now))
 }
 
 /// The timestamp of a block, read from this node's RPC endpoint.

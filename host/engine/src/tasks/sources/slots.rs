@@ -8,6 +8,7 @@ use eigenshift_chain::pace::Pace;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::BlockRef;
+use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 
 use crate::chain::confirmed::MAX_ENDPOINT_LAG;
@@ -15,7 +16,6 @@ use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, counts_blocks, name_of, schedule_of, slot_number};
 use crate::logic::{Schedule, catch_panic};
-use crate::telemetry::times::millis;
 
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);

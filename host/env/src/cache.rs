@@ -7,7 +7,7 @@ use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 
 /// Holds at most `N` entries, and allocates only for those that it holds.
-pub(crate) struct Cache<K, V, const N: usize>(Mutex<LruCache<K, V>>);
+pub struct Cache<K, V, const N: usize>(Mutex<LruCache<K, V>>);
 
 impl<K: Hash + Eq, V, const N: usize> Default for Cache<K, V, N> {
     fn default() -> Self {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Env;
+use eigenshift_env::cache::Cache;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-
-use super::cache::Cache;
 
 /// Keys that are tracked at once. An evicted key costs at most a repeated read.
 const MAX_KEYS: usize = 32;

@@ -3,26 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eigenshift_env::Env;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) const MAX_GROUP_ITEMS: usize = eigenshift_ledger::group::MAX_GROUP_COMMANDS;
+use crate::Env;
+
+pub const MAX_GROUP_ITEMS: usize = 64;
 /// Only a group of one item can be larger.
-pub(crate) const MAX_GROUP_BYTES: usize = 64 * 1024;
-
-/// With fewer uncertified tasks, nothing waits.
-const MIN_LOAD_TASKS: usize = 8;
-/// About a third of the CPU time that a node spends on a task, so the node has other work during the wait.
-const LINGER_PER_TASK: Duration = Duration::from_micros(300);
-const MAX_LINGER: Duration = Duration::from_millis(60);
-
-/// How long a group waits for further items. `None` if each item should be sent at once.
-pub(crate) fn linger(tasks: usize) -> Option<Duration> {
-    let linger = LINGER_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-    (tasks >= MIN_LOAD_TASKS).then_some(linger.min(MAX_LINGER))
-}
+pub const MAX_GROUP_BYTES: usize = 64 * 1024;
 
 struct OpenGroup<T, R> {
     items: mpsc::UnboundedSender<(T, oneshot::Sender<R>)>,
@@ -33,7 +22,7 @@ struct OpenGroup<T, R> {
 }
 
 /// Collects items of type `T` for each destination `K`. Each item gets its own reply `R`.
-pub(crate) struct Coalescer<K, T, R> {
+pub struct Coalescer<K, T, R> {
     env: Env,
     open: Mutex<BTreeMap<K, OpenGroup<T, R>>>,
 }
@@ -101,11 +90,11 @@ impl<K: Ord, T: Send + 'static, R: Send + 'static> Coalescer<K, T, R> {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_env::sim::World;
     use futures::FutureExt;
     use futures::future::{ready, try_join_all};
 
     use super::*;
+    use crate::sim::World;
 
     /// Each reply is the item, and the size of its group.
     type Echo = Coalescer<char, usize, (usize, usize)>;
@@ -115,7 +104,9 @@ mod tests {
     }
 
     fn add(echo: &Echo, to: char, item: usize, bytes: usize) -> oneshot::Receiver<(usize, usize)> {
-        echo.add(to, item, bytes, MAX_LINGER, |all| ready(all.iter().map(|item| (*item, all.len())).collect()).boxed())
+        echo.add(to, item, bytes, Duration::from_millis(60), |all| {
+            ready(all.iter().map(|item| (*item, all.len())).collect()).boxed()
+        })
     }
 
     #[tokio::test(start_paused = true)]
@@ -133,10 +124,5 @@ mod tests {
         let echo = echo();
         drop(add(&echo, 'a', 1, 1));
         assert_eq!(add(&echo, 'a', 2, 1).await, Ok((2, 1)));
-    }
-
-    #[test]
-    fn only_a_loaded_cluster_lingers() {
-        assert_eq!([1, 7, 10, usize::MAX].map(linger), [None, None, Some(Duration::from_millis(3)), Some(MAX_LINGER)]);
     }
 }

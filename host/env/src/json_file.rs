@@ -3,22 +3,23 @@
 use std::io;
 use std::path::PathBuf;
 
-use eigenshift_env::{Env, Pool};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use crate::{Env, Pool};
 
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Why a file was not replaced.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}", path.display())]
-pub(crate) struct WriteError {
+pub struct WriteError {
     path: PathBuf,
     source: io::Error,
 }
 
 #[derive(Clone)]
-pub(crate) struct JsonFile {
+pub struct JsonFile {
     pub env: Env,
     /// Threads that may block on disk I/O.
     pub pool: Pool,
