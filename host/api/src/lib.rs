@@ -12,7 +12,7 @@
 //! - `routes`: registers handlers. With the feature `openapi`, `openapi` has what the OpenAPI documents share, and `schemas` the
 //!   schemas that cannot be derived.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
-//! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.
+//! - [`error`]: error replies; [`body`]: request bodies with a size limit.
 //!
 //! # Guarantees
 //! - Bodies, headers, connections and wait times are limited. A request over a limit is rejected with an error code.
@@ -41,7 +41,6 @@ pub mod public;
 mod routes;
 #[cfg(feature = "openapi")]
 pub mod schemas;
-pub mod serve;
 
 pub use avss::Avss;
 pub use error::ApiError;

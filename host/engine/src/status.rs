@@ -26,18 +26,18 @@ use eigenshift_types::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use crate::diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
-use crate::diagnosis::findings::one_line;
-pub use crate::diagnosis::tally::{MissCause, MissedQuestions, TallyStatus};
-use crate::health::Contacts;
-use crate::logic::versions::Asks;
-pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
-use crate::telemetry::counters::outcome_name;
-pub use crate::telemetry::history::{Activation, History, HistoryPoint, Range};
-use eigenshift_types::duration::millis;
+pub use eigenshift_engine_diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
+use eigenshift_engine_diagnosis::findings::one_line;
+pub use eigenshift_engine_diagnosis::tally::{MissCause, MissedQuestions, TallyStatus};
+use eigenshift_engine_logic::versions::Asks;
 
-use crate::telemetry::times::TaskTimes;
+use crate::health::Contacts;
+use eigenshift_engine_diagnosis::counters::outcome_name;
+pub use eigenshift_engine_diagnosis::history::{Activation, History, HistoryPoint, Range};
+use eigenshift_engine_diagnosis::times::TaskTimes;
+pub use eigenshift_engine_outbox::spending::{PendingStatus, SpendingStatus};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
+use eigenshift_types::duration::millis;
 pub use questions::{
     ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions, QuestionsStatus,
     SweepStatus, WaitingTrigger, archive_advice,

@@ -7,7 +7,7 @@
 //! - [`Env`]: the handle that callers pass around. [`Env::real`] and [`Env::simulated`] create one.
 //! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its guarantees.
 //! - [`dial`]: open connections. [`http`]: the HTTP client, and tunnels through a [`proxy`].
-//! - [`connections`]: accept connections, with limits that keep one client from locking out the others.
+//! - [`connections`]: accept connections, with limits that keep one client from locking out the others. [`http::serve`]: serve HTTP on them.
 //! - [`confine`]: disable core dumps; sandbox a child process before it reads untrusted input.
 //! - [`platform`]: what only Linux has, and the fallback for macOS.
 //! - [`memory`]: allocator tuning, and the memory limit of a container.

@@ -9,7 +9,7 @@ use eigenshift_consensus::Group;
 use eigenshift_engine::avs::start_block::with_reorg_margin;
 use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::logic::versions::BundleStore;
-use eigenshift_engine::settings::deadline_problem;
+use eigenshift_engine::settings::{deadline_problem, terms_of};
 use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, Replica};
 use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
@@ -290,7 +290,7 @@ impl Start {
             retired_keys,
             registry: options.entrance.registry(),
             min_threshold,
-            chosen_terms: record.start.as_ref().filter(|_| has_chosen_terms).map(|start| (&start.settings).into()),
+            chosen_terms: record.start.as_ref().filter(|_| has_chosen_terms).map(|start| terms_of(&start.settings)),
             sender: options.transactions.sender.unwrap_or_else(|| options.wallet.clone()),
             wallet: options.wallet,
             chain: options.chain,

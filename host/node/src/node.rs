@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use eigenshift_api::admin::{self, Token};
-use eigenshift_api::{Avss, Logs, public, serve};
+use eigenshift_api::{Avss, Logs, public};
 use eigenshift_bls::SecretKey;
 use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::{Security, Store, Timing, Transport, TransportOptions};
@@ -14,6 +14,7 @@ use eigenshift_engine::logic::versions::BundleStore;
 use eigenshift_engine::spending::default_limit;
 use eigenshift_engine::{AvsHandle, Callbacks, HostServices, Timeouts, Timer, Urls};
 use eigenshift_env::disk::{Lock, remove_temporary};
+use eigenshift_env::http::serve;
 use eigenshift_env::{Disk, Env, Pool};
 use eigenshift_ledger::Settings;
 #[cfg(feature = "wasm")]

@@ -11,6 +11,7 @@ use eigenshift_engine::avs::captured::{self, Configured, Guarded};
 use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::guard::{Guard, Owner};
 use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::settings::terms_of;
 use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
 use eigenshift_types::{AvsId, ClusterId, Epoch, Registry, Service, frame};
@@ -237,7 +238,7 @@ impl Inner {
         let planned = captured::plan(options.chain.as_ref(), guarded, configured(setup, resets_terms), deadline_of);
         let (succession, head) = planned.await.map_err(recovery_error)?;
         let start = CapturedStart {
-            terms: (&succession.settings).into(),
+            terms: terms_of(&succession.settings),
             bundle: succession.bundle_digest,
             start_block: succession.start_block,
         };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::{Backoff, Pool};
-use eigenshift_service::join::one_line;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +55,7 @@ pub(crate) struct Follower {
 
 /// A reason can quote a contract or an endpoint.
 fn printable(reason: &str) -> String {
-    one_line(reason).chars().take(MAX_REASON_CHARS).collect()
+    reason.replace('\n', "; ").chars().flat_map(char::escape_debug).take(MAX_REASON_CHARS).collect()
 }
 
 impl Follower {

@@ -20,8 +20,8 @@ use eigenshift_chain::revert::explain;
 use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, Receipt, TransactionRequest};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
-use eigenshift_service::keys::password::Password;
-use eigenshift_service::keys::{self, KeyError};
+use eigenshift_keys::KeyError;
+use eigenshift_keys::password::Password;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, TableRegistry, U256, keccak256};
 
 use self::proof::Form;
@@ -189,7 +189,7 @@ impl Mirror {
                 Err(file_error(path, "the relay has no password: write the key as 64 hexadecimal digits").into())
             },
         };
-        let wallet = tokio::task::block_in_place(|| keys::account(&config.key, password))?;
+        let wallet = tokio::task::block_in_place(|| eigenshift_keys::account(&config.key, password))?;
         let max_fee_per_gas = Network::of(chain.chain_id()).max_fee_per_gas.into();
         Ok(Self {
             env: home.env.clone(),

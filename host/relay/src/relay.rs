@@ -7,6 +7,7 @@ use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::disk::Lock;
+use eigenshift_env::http::serve::serve;
 use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::Address;
@@ -109,7 +110,7 @@ impl Relay {
         }
         if let Some(address) = metrics {
             let listener = env.net.listen(address).await.map_err(|why| RelayError::Listen { address, why })?;
-            env.spawn(eigenshift_api::serve::serve(env.clone(), listener, metrics::router(figures), stop.clone()));
+            env.spawn(serve(env.clone(), listener, metrics::router(figures), stop.clone()));
         }
         let mut tasks = JoinSet::new();
         for (name, follower) in followers {

@@ -4,13 +4,13 @@ use std::future::Future;
 
 use axum::extract::FromRequestParts;
 use eigenshift_engine::AvsHandle;
+use eigenshift_env::http::serve::Connection;
 use http::header;
 use http::request::Parts;
 
 use super::Applications;
 use super::clients::{Client, Clients, Permit, Resource};
 use super::error::{AccessError, Refusal};
-use crate::serve::Connection;
 
 /// The client of a request with a valid API key.
 pub(super) struct Caller {

@@ -23,6 +23,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
+use eigenshift_env::http::serve;
 use eigenshift_env::{Env, Listener};
 use tokio_util::sync::CancellationToken;
 
@@ -80,8 +81,7 @@ pub fn router(env: Env, avss: Avss, hosting: Arc<dyn Hosting>, clients: Clients)
 
 /// Serves `router` until `stop` is cancelled, over TLS if `tls` is set.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, tls: Option<Tls>, router: Router, stop: CancellationToken) {
-    crate::serve::serve_with(env, listener, tls.map(Tls::into_acceptor), crate::serve::MAX_CONNECTIONS, router, stop)
-        .await;
+    serve::serve_with(env, listener, tls.map(Tls::into_acceptor), serve::MAX_CONNECTIONS, router, stop).await;
 }
 
 #[cfg(test)]

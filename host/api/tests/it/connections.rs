@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use eigenshift_api::{Avss, public, serve};
+use eigenshift_api::{Avss, public};
+use eigenshift_env::http::serve;
 use eigenshift_env::{Env, Pool};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

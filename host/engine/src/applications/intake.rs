@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::triggers;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::Trigger;
@@ -13,7 +14,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
-use crate::logic::triggers;
 use crate::peers::bodies::Admission;
 use crate::tasks::create::admission::{ApplicationShare, Work};
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
@@ -97,7 +97,7 @@ impl Intake {
         if key_of(&id).is_none() {
             return Err(TriggerError::Invalid("the idempotency key is not that of an application"));
         }
-        if ctx.events_only {
+        if ctx.authority.is_events_only() {
             return Err(TriggerError::Invalid(
                 "the leader has `events-only` set, so only contract events create tasks",
             ));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::{B256, Bytes, TaskIndex};
 use tokio::sync::oneshot;
@@ -16,7 +17,6 @@ use crate::peers::messages;
 use crate::results::{Cursor, Feed, ReplyWhen, ResultError, TaskResult};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::telemetry::counters::Counter;
 
 /// How long this node may take to apply the task that the leader has just committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ impl AvsHandle {
         let deadline = self.ctx.now() + wait;
         let key = self.ctx.ledger.read(|state| {
             let account = state.members.get(&self.ctx.identity.node)?.operator();
-            Some(request_key(state, account, self.ctx.operator_id, key))
+            Some(request_key(state, account, self.ctx.authority.operator_id(), key))
         });
         let key = key.ok_or_else(|| RequestError::not_now("this node's ledger does not list it as a member yet"))?;
         let request = TaskRequest { key, payload };
@@ -118,12 +118,12 @@ impl AvsHandle {
 
     fn count_request(&self, admitted: &Result<Triggered, ApplicationError>) {
         match admitted {
-            Ok(_) => self.ctx.counters.add(Counter::ApplicationRequest, "accepted"),
+            Ok(_) => self.ctx.counters().add(Counter::ApplicationRequest, "accepted"),
             // The code may be the leader's.
             Err(error @ ApplicationError::Request(_)) => {
-                self.ctx.counters.add_foreign(Counter::ApplicationRequest, error.code());
+                self.ctx.counters().add_foreign(Counter::ApplicationRequest, error.code());
             }
-            Err(error) => self.ctx.counters.add(Counter::ApplicationRequest, error.code()),
+            Err(error) => self.ctx.counters().add(Counter::ApplicationRequest, error.code()),
         }
     }
 

@@ -4,6 +4,10 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::source::search::boundary;
+use eigenshift_engine_authority::guard::{Guard, GuardError};
+use eigenshift_engine_authority::pins::Record;
+use eigenshift_engine_authority::terms::Terms;
+use eigenshift_engine_authority::trust::is_published;
 use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
@@ -12,12 +16,8 @@ use eigenshift_types::{B256, Epoch, Service, TaskIndex};
 
 use super::AvsHandle;
 use super::succession::{INDEX_MARGIN, Succession, recovery_error};
-use crate::authority::pins::Record;
-use crate::authority::terms::Terms;
-use crate::authority::trust::is_published;
 use crate::rpc::requests::RequestError;
 use crate::settings::deadline_problem;
-use crate::signing::guard::{Guard, GuardError};
 
 /// The distance between the first task indexes of two consecutive epochs.
 const INDEXES_PER_EPOCH: TaskIndex = 1 << 24;
@@ -33,11 +33,7 @@ pub struct Guarded {
 impl Guarded {
     /// Reads the guard of a node whose cluster has the epoch `current`. Blocks.
     pub fn read(guard: &Guard, current: Epoch) -> Result<Self, GuardError> {
-        let record = match guard.terms::<Record>() {
-            Err(GuardError::Corrupt(_)) => None,
-            stored => stored?,
-        };
-        Ok(Self { record: record.unwrap_or_default(), epoch: unused_epoch(guard, current)? })
+        Ok(Self { record: Record::read(guard)?, epoch: unused_epoch(guard, current)? })
     }
 }
 
@@ -60,9 +56,9 @@ impl AvsHandle {
     #[doc(hidden)]
     #[eigenshift_env::boxed]
     pub async fn read_guarded(&self) -> Result<Guarded, GuardError> {
-        let guard = self.ctx.guard.clone();
+        let guard = self.ctx.authority.guard().clone();
         let epoch = self.ctx.identity.epoch;
-        self.ctx.io_pool.run(move || Guarded::read(&guard, epoch)).await.unwrap_or(Err(GuardError::Closed))
+        self.ctx.pools.io.run(move || Guarded::read(&guard, epoch)).await.unwrap_or(Err(GuardError::Closed))
     }
 }
 

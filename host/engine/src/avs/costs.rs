@@ -1,10 +1,10 @@
 //! The figures for the operator's overview of all AVSs. None of them needs a request.
 
+use eigenshift_engine_outbox::spending::SpendingStatus;
 use eigenshift_types::Amount;
 use eigenshift_types::logic::BudgetUse;
 
 use super::AvsHandle;
-use crate::outbox::spending::SpendingStatus;
 
 impl AvsHandle {
     /// The fees in the receipts of this node's transactions for the AVS, including cancellations, reverts and a rollup's
@@ -29,7 +29,7 @@ impl AvsHandle {
     /// What all versions of the plugin use of the node's budget. None for native logic.
     #[must_use]
     pub fn budget_use(&self) -> Option<BudgetUse> {
-        let versions = &self.ctx.versions;
+        let versions = self.ctx.versions();
         versions.digests().into_iter().find_map(|digest| versions.get(digest)?.budget_use())
     }
 

@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Demand;
+use eigenshift_engine_outbox::Outbox;
 
-use crate::outbox::Outbox;
+use crate::context::AvsContext;
+use crate::health::Health;
 use crate::questions::backlog::Backlog;
 
 /// An AVS is idle once it has had no work for this long. More work often follows, and most reorgs come soon.
@@ -14,8 +16,7 @@ const IDLE_DELAY: Duration = Duration::from_secs(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the AVS stops, unless the chain does not poll.
-pub(super) async fn run(outbox: Arc<Outbox>, backlog: Arc<Backlog>) {
-    let ctx = &outbox.ctx;
+pub(super) async fn run(ctx: Arc<AvsContext>, outbox: Arc<Outbox>, backlog: Arc<Backlog>, health: Arc<Health>) {
     let mut declared = Arc::new(Demand::Work);
     if !ctx.chain.declare_demand(&declared) {
         return;
@@ -27,7 +28,7 @@ pub(super) async fn run(outbox: Arc<Outbox>, backlog: Arc<Backlog>) {
     loop {
         changes.mark_unchanged();
         let leader = leadership.borrow_and_update().leader;
-        let unrepeated_scans = ctx.unrepeated_scans.load(Ordering::Relaxed);
+        let unrepeated_scans = health.activity.unrepeated_scans();
         let (activity, has_work) = ctx.ledger.read(|state| {
             let activity = (state.ends, state.activations, state.members.len(), unrepeated_scans);
             (activity, !state.plans.is_empty() || !state.unsettled.is_empty() || backlog.open(state) > 0)
@@ -44,7 +45,7 @@ pub(super) async fn run(outbox: Arc<Outbox>, backlog: Arc<Backlog>) {
             Demand::Background
         };
         if demand != *declared {
-            ctx.is_idle.store(demand != Demand::Work, Ordering::Relaxed);
+            health.activity.set_idle(demand != Demand::Work);
             declared = Arc::new(demand);
             ctx.chain.declare_demand(&declared);
         }

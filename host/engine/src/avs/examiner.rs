@@ -7,6 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::refusal::Blocker;
+use eigenshift_engine_diagnosis::answers::Answer;
+use eigenshift_engine_diagnosis::causes::{Cause, DiagnosisGroup, Party};
+use eigenshift_engine_diagnosis::findings::{Fault, NodeReport, Report};
+use eigenshift_engine_diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::queue::{QuestionId, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId, majority};
@@ -15,16 +20,11 @@ use futures::future::join_all;
 
 use super::AvsHandle;
 use crate::context::fees::nobody_can_pay;
-use crate::diagnosis::causes::{Cause, DiagnosisGroup, Party};
-use crate::diagnosis::findings::{Fault, NodeReport, Report};
-use crate::diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
-use crate::logic::refusals::Refusal;
+use crate::context::refusals::Refusal;
 use crate::peers::bodies::{MAX_REPORTS, Reports};
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
-use crate::signing::guard::blocked::Blocker;
 use crate::tasks::create::RECENT_STATE_BLOCKS;
-use crate::telemetry::answers::Answer;
 
 /// A first attempt gets this long before its failures count.
 const FRESH_PERIOD: Duration = Duration::from_secs(2);
@@ -172,7 +172,7 @@ impl<'a> Examiner<'a> {
             nobody_can_pay: nobody_can_pay(state),
             window_ms: state.settings.as_ref().map_or(0, |settings| settings.window_ms),
         };
-        let guarded = avs.ctx.guard.blocked.list(state).into_iter();
+        let guarded = avs.ctx.refusals.blocked.list(state).into_iter();
         let guarded = guarded.map(|(task, blocker)| (task.spec.index, blocker)).collect_tree();
         let mut examiner = Self { avs, state, local, circumstances, guarded, rosters: BTreeMap::new() };
         let senders = state.members.iter().filter(|(_, member)| !member.down).filter_map(|(node, member)| {
@@ -257,7 +257,7 @@ impl<'a> Examiner<'a> {
     pub fn own_report(&self, open: &Open<'_>) -> Report {
         let ctx = &self.avs.ctx;
         let bundle = open.task.map_or(self.state.bundle, |task| task.spec.bundle_digest);
-        let mut report = ctx.findings.report(&open.trigger, bundle, ctx.now());
+        let mut report = ctx.diagnosis.findings.report(&open.trigger, bundle, ctx.now());
         if let Some(task) = open.task.filter(|task| task.is_live() && open.stage() == Stage::Signing)
             && let Answer::Signed { refused: Some(why), .. } = self.avs.answers.get(task.spec.index)
         {
@@ -352,7 +352,7 @@ impl AvsHandle {
     pub(super) fn local_state(&self, round: Option<Arc<Round>>) -> LocalState {
         let ctx = &self.ctx;
         let (active, activations) = self.read(|state| (state.bundle, state.activations));
-        let wait = self.bundles.waiting.lock().get(active).filter(|_| ctx.versions.get(active).is_none());
+        let wait = self.bundles.waiting.lock().get(active).filter(|_| ctx.versions().get(active).is_none());
         let sender = self.funds.unpaid().map(|why| Fault::new(why.cause(), &why.to_string()));
         let is_current = |round: &Arc<Round>| {
             round.activations == activations && round.next_at.is_some_and(|at| ctx.now() < at + ROUND_LIFETIME)

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use eigenshift_engine_outbox::Account;
 use eigenshift_env::Env;
 use eigenshift_types::Address;
 use parking_lot::Mutex;
 
 use crate::health::PeerHeads;
-use crate::outbox::Account;
 use crate::rpc::http::HttpClient;
 
 /// Resources that all AVSs on one host share: connections to other operators, their reported chain heads, and each account's nonces. Cheap

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use eigenshift_chain::pace::Tolerance;
 use eigenshift_consensus::AskError;
+use eigenshift_engine_logic::catch_panic;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Accepted, Command, State};
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
@@ -23,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use super::join_limits::{Challenges, Lookups};
 use super::statement::Admitted;
 use crate::context::AvsContext;
-use crate::logic::catch_panic;
 pub use crate::peers::bodies::{Joined, MemberRecord};
 use eigenshift_ledger::reply::CommandError;
 
@@ -323,7 +323,7 @@ impl Joins {
 
     /// Checks on chain that the signer of a join acts for the operator.
     async fn check_signer(&self, operator: Address, signer: Address) -> Result<(), JoinError> {
-        if self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
+        if self.ctx.reads.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
             return Ok(());
         }
         Err(if signer == operator {
@@ -349,7 +349,7 @@ impl Joins {
             None => {
                 let registry = self.ctx.setting(|settings| Some(settings.registry));
                 let registry = registry.ok_or_else(|| JoinError::not_now("the ledger has no settings yet"))?;
-                let registration = self.ctx.operator_sets.is_registered(registry, join.operator).await;
+                let registration = self.ctx.reads.operator_sets.is_registered(registry, join.operator).await;
                 registration.map_err(JoinError::not_now)?
             }
         };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::registry::MAX_OPERATORS;
+use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_env::Env;
 use eigenshift_env::cache::Cache;
 use eigenshift_types::{Address, B256, OperatorSet, keccak256};
@@ -13,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use zeroize::Zeroizing;
 
-use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
+use crate::context::claims::scope_of;
 
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -131,7 +132,7 @@ impl Lookups {
     async fn is_signer(&self, ctx: &Arc<AvsContext>, account: Address, signer: Address) -> bool {
         let reader = Arc::clone(ctx);
         let read = async move {
-            let read = reader.stop.run_until_cancelled(reader.delegations.read_signers(account));
+            let read = reader.stop.run_until_cancelled(reader.reads.delegations.read_signers(account));
             read.await.and_then(Result::ok).unwrap_or_default()
         };
         self.signers_of(&ctx.env, account, read).await.contains(&signer)
@@ -179,7 +180,7 @@ impl Lookups {
         let Some(settings) = ctx.setting(|settings| Some(settings.clone())) else { return false };
         ctx.refresh_head().await;
         let head = *ctx.chain.heads().borrow();
-        match ctx.operator_sets.at(&Scope::of(&settings), &head).await {
+        match ctx.reads.operator_sets.at(&scope_of(&settings), &head).await {
             Ok(operators) => {
                 let has_stake = contains_account(&operators.set);
                 self.newest.lock().set = Some(operators.set);

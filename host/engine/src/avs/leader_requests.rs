@@ -5,9 +5,10 @@ use std::future::Future;
 use std::time::Duration;
 
 use eigenshift_consensus::AskError;
-use eigenshift_ledger::Command;
-use eigenshift_ledger::Rules;
+use eigenshift_engine_diagnosis::answers::Answer;
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::{Command, Rules};
 use eigenshift_types::logic::MAX_CALL_TIME;
 use eigenshift_types::{Bytes, CollectTree, NodeId, SignedJoin, TaskIndex};
 use futures::future::join_all;
@@ -21,8 +22,6 @@ use crate::peers::request::Timed;
 use crate::peers::{self, PeerError, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::telemetry::answers::Answer;
-use crate::telemetry::counters::Counter;
 
 /// How long a member keeps retrying to find a leader that accepts a request.
 const FIND_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -183,9 +182,9 @@ impl AvsHandle {
     fn count_rejection(&self, joined: Result<Joined, JoinError>) -> Result<Joined, JoinError> {
         if let Err(error) = &joined {
             if let JoinError::Leader { code, .. } = error {
-                self.ctx.counters.add_foreign(Counter::JoinRefused, code);
+                self.ctx.counters().add_foreign(Counter::JoinRefused, code);
             } else {
-                self.ctx.counters.add(Counter::JoinRefused, error.code());
+                self.ctx.counters().add(Counter::JoinRefused, error.code());
             }
         }
         joined

@@ -2,7 +2,8 @@
 //!
 //! # Layout
 //! - this file: [`AvsHandle`].
-//! - `start`: constructs and wires up the AVS's components. `host`: resources that all AVSs on a host share.
+//! - `options`: what a start needs. `host`: resources that all AVSs on a host share. `open`: opens the files, and builds the context.
+//! - `start`: wires up the components. `intents`: connects the outbox. `loops`: starts them, and `old_ledger` holds some back.
 //! - [`start_block`]: where a new cluster starts to read events.
 //! - `leader_requests`: requests that only the leader can serve. `serve`: other members' requests to this node.
 //! - `applications`: what the application listener asks of the AVS.
@@ -26,9 +27,14 @@ mod costs;
 mod demand;
 mod examiner;
 mod host;
+mod intents;
 pub mod join;
 mod join_limits;
 mod leader_requests;
+mod loops;
+mod old_ledger;
+mod open;
+mod options;
 pub mod questions;
 mod request_errors;
 mod retire;
@@ -51,6 +57,10 @@ use std::time::Duration;
 
 use eigenshift_aggregation::Evidence;
 use eigenshift_consensus::Group;
+use eigenshift_engine_authority::control::OperatorControl;
+use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::times::Times;
+use eigenshift_engine_outbox::Funds;
 use eigenshift_ledger::command::{Intent, Publication};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::{Accepted, Command, Publishers, State};
@@ -64,7 +74,6 @@ use crate::applications::intake::Intake;
 use crate::bundles::{Bundles, propose};
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::outbox::Funds;
 use crate::questions::Queue;
 use crate::questions::backlog::Backlog;
 use crate::replication::replica::Replica;
@@ -72,23 +81,23 @@ use crate::results::reader::ResultReader;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::shared_map::MapKeeper;
-use crate::signing::evidence::EvidenceStore;
 use crate::status::ChannelStatus;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
+use crate::tasks::aggregate::evidence::EvidenceStore;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::observe::service::ObservationService;
 use crate::tasks::submit::batch::Batcher;
 use crate::tasks::verify::endings::EndingApprover;
-use crate::telemetry::answers::Answers;
-use crate::telemetry::times::Times;
 pub use host::HostServices;
 use join::Joins;
-pub use start::{AvsOptions, StartError, start};
+pub use options::{AvsOptions, StartError};
+pub use start::start;
 
 /// A running AVS. Cheap to clone; [`AvsHandle::stop`] stops the AVS for all clones.
 #[derive(Clone)]
 pub struct AvsHandle {
     ctx: Arc<AvsContext>,
+    operator: OperatorControl,
     replica: Replica,
     collector: Collector,
     creator: TaskCreator,
@@ -101,6 +110,7 @@ pub struct AvsHandle {
     evidence: Arc<EvidenceStore>,
     answers: Arc<Answers>,
     times: Arc<Times>,
+    filters: Arc<view::ShownFilters>,
     /// The members' latest reports about the questions that are held up.
     round: Arc<Mutex<Arc<examiner::Round>>>,
     /// Held while the members are asked for them.
@@ -120,7 +130,7 @@ pub struct AvsHandle {
 }
 
 eigenshift_env::thread_safe!(
-    AvsHandle: ctx, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence, answers,
+    AvsHandle: ctx, operator, filters, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence, answers,
     times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map,
 );
 
@@ -150,8 +160,8 @@ impl AvsHandle {
 
     /// Leaves only the responses in this node's guard, as releases 0.1 and 0.2 wrote it.
     #[cfg(feature = "byzantine")]
-    pub fn strip_guard(&self) -> Result<(), crate::signing::guard::GuardError> {
-        self.ctx.guard.keep_only_responses()
+    pub fn strip_guard(&self) -> Result<(), eigenshift_engine_authority::guard::GuardError> {
+        self.ctx.authority.guard().keep_only_responses()
     }
 
     /// Index of the last entry that this node has applied. The receiver wakes after each batch of entries.
@@ -216,16 +226,13 @@ impl AvsHandle {
     /// Tells the AVS that the operator's configuration has changed. Replaces the accounts of [`AvsOptions::publishers`], and
     /// [`AvsOptions::first_bundle`], and loads all waiting bundles again. Bundles that are loaded stay loaded.
     pub fn configuration_changed(&self, publishers: Vec<Address>, first_bundle: Option<B256>) {
-        let threshold = self.ctx.authority.trust.lock().publishers.threshold;
-        self.trust_changed(Publishers { accounts: publishers, threshold }, first_bundle);
+        self.operator.set_publishers(publishers, None, first_bundle);
+        self.bundles.retry();
     }
 
     /// Like [`AvsHandle::configuration_changed`], but also replaces the number of publishers that must sign.
     pub fn trust_changed(&self, publishers: Publishers, first_bundle: Option<B256>) {
-        let mut trust = self.ctx.authority.trust.lock();
-        trust.publishers = publishers;
-        trust.first_bundle = first_bundle;
-        drop(trust);
+        self.operator.set_publishers(publishers.accounts, Some(publishers.threshold), first_bundle);
         self.bundles.retry();
     }
 
@@ -253,10 +260,10 @@ impl AvsHandle {
     }
 
     /// Returns a receiver that holds the error once the storage of the signing guard (slashing protection) has failed. See
-    /// [`Guard::failure`](crate::signing::guard::Guard::failure).
+    /// [`Guard::failure`](eigenshift_engine_authority::guard::Guard::failure).
     #[must_use]
     pub fn guard_failure(&self) -> watch::Receiver<Option<String>> {
-        self.ctx.guard.failure()
+        self.ctx.authority.guard().failure()
     }
 
     /// This node's evidence against operators that signed conflicting responses, oldest first.
@@ -270,9 +277,9 @@ impl AvsHandle {
     #[eigenshift_env::boxed]
     pub async fn shutdown(&self) {
         self.stop();
-        let guard = self.ctx.guard.clone();
+        let guard = self.ctx.authority.guard().clone();
         // An error means that the pool has shut down, so nothing uses the guard any more.
-        let _ = self.ctx.io_pool.run(move || guard.close()).await;
+        let _ = self.ctx.pools.io.run(move || guard.close()).await;
     }
 
     /// Stops the AVS's loops and workers. The caller stops the Raft group.

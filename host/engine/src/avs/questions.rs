@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::findings::{one_line, printable};
+use eigenshift_engine_diagnosis::headline::{Situation, headline};
+use eigenshift_engine_diagnosis::rules::Verdict;
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::{Command, State, TriggerId, majority};
@@ -15,9 +19,6 @@ use serde::{Deserialize, Serialize};
 use super::AvsHandle;
 use super::examiner::{Examiner, Groups, Open};
 use crate::bundles::trial::is_rollback;
-use crate::diagnosis::findings::{one_line, printable};
-use crate::diagnosis::headline::{Situation, headline};
-use crate::diagnosis::rules::Verdict;
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::status::stakes::needed_operators;
@@ -26,7 +27,6 @@ use crate::status::{
     QuestionsStatus, SweepStatus, WaitingTrigger,
 };
 use crate::tasks::create::TriggerError;
-use crate::telemetry::counters::Counter;
 
 /// Maximum number of questions in [`QuestionsStatus::oldest`].
 const MAX_LISTED: usize = 10;
@@ -182,8 +182,9 @@ impl AvsHandle {
         let has_pruned_logs = self.queue.pruned_logs_warning().is_some();
         let local = self.local_state(None);
         let is_halted = self.replica.halted().borrow().is_some();
-        let [last_answer_seconds_ago, last_loss_seconds_ago] = self.ctx.history.latest(self.ctx.env.clock.unix_ms());
-        let counts = self.ctx.counters.all().into_iter();
+        let [last_answer_seconds_ago, last_loss_seconds_ago] =
+            self.ctx.diagnosis.history.latest(self.ctx.env.clock.unix_ms());
+        let counts = self.ctx.counters().all().into_iter();
         let ignored = counts.filter(|((event, _), _)| *event == Counter::EventIgnored.name());
         let ignored_events: u64 = ignored.map(|(_, count)| count).sum();
         let active_why = self.bundles.reason.lock().clone();

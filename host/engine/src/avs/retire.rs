@@ -27,7 +27,8 @@ impl AvsHandle {
                 self.leads() && !ctx.group.transfer_to_successor().await && ctx.group.successors().is_empty();
             let node = ctx.identity.node;
             // A long call may take minutes. The other operators deliver their responses to the next aggregator.
-            let may_end_soon = |task: &Task| !task.certificates.is_empty() || !ctx.long_calls.is_working_on(task);
+            let may_end_soon =
+                |task: &Task| !task.certificates.is_empty() || !ctx.long_calls.is_working_on(&task.trigger, &task.spec);
             let is_busy =
                 self.read(|state| state.live_tasks().any(|task| task.aggregator == node && may_end_soon(task)));
             if !is_busy && (must_lead || !self.leads()) {

@@ -3,29 +3,13 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{Recovery, RecoveryStage};
+use eigenshift_engine_authority::guard::GuardError;
 
 use super::AvsHandle;
 use crate::context::AvsContext;
-use crate::signing::guard::GuardError;
 
 /// How long the status warns of a recovery. The alert lasts as long.
 const WARNING_SECONDS: u64 = 24 * 3600;
-
-/// Stores the group's recovery in the signing guard, unless there is none or it is stored already. The node signs nothing until then.
-#[eigenshift_env::boxed]
-pub(super) async fn record(ctx: &AvsContext) -> Result<(), GuardError> {
-    let recovery = *ctx.group.recovery().borrow();
-    let Some(recovery) = recovery.filter(|recovery| !ctx.guard.has_recorded(*recovery)) else { return Ok(()) };
-    // First, because a guard that has recorded the recovery counts as current after a crash.
-    ctx.authority.pins.begin_recovery().await.map_err(|error| GuardError::Storage(error.to_string()))?;
-    let guard = ctx.guard.clone();
-    let head_time = ctx.chain.heads().borrow().timestamp;
-    ctx.io_pool.run(move || guard.record_recovery(recovery, head_time)).await.map_err(|_| GuardError::Closed)??;
-    let avs = ctx.service.avs.as_str();
-    let cutoff = ctx.guard.cutoff();
-    tracing::info!(target: "eigenshift::audit", event = "reverted", avs, cutoff);
-    Ok(())
-}
 
 /// Runs until the AVS stops.
 pub(super) async fn run(ctx: Arc<AvsContext>) {
@@ -34,7 +18,7 @@ pub(super) async fn run(ctx: Arc<AvsContext>) {
     loop {
         let recovery = *recoveries.borrow_and_update();
         // A guard that cannot be written stops the node.
-        if let Err(error) = record(&ctx).await {
+        if let Err(error) = ctx.authority.record_recovery().await {
             tracing::error!("cannot record the recovery: {error}");
             return;
         }
@@ -47,7 +31,7 @@ pub(super) async fn run(ctx: Arc<AvsContext>) {
                 // The next task repeats this if it fails.
                 ctx.authority.follow(&claims).await.ok();
             }
-            ctx.authority.pins.end_recovery();
+            ctx.authority.pins().end_recovery();
         }
         if recoveries.changed().await.is_err() {
             return;
@@ -81,7 +65,7 @@ pub(super) fn problem(ctx: &AvsContext) -> Option<String> {
 }
 
 pub(super) fn warning(ctx: &AvsContext) -> Option<String> {
-    describe_cutoff(ctx.service.avs.as_str(), ctx.guard.cutoff(), ctx.env.clock.unix_ms() / 1000)
+    describe_cutoff(ctx.service.avs.as_str(), ctx.authority.guard().cutoff(), ctx.env.clock.unix_ms() / 1000)
 }
 
 fn describe_cutoff(avs: &str, cutoff: u64, now: u64) -> Option<String> {
@@ -100,7 +84,7 @@ impl AvsHandle {
     /// When this node last began to recover from an old copy of its data, in Unix seconds. Zero if it never has.
     #[must_use]
     pub fn reverted_at(&self) -> u64 {
-        self.ctx.guard.cutoff()
+        self.ctx.authority.guard().cutoff()
     }
 }
 

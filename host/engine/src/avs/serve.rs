@@ -84,7 +84,7 @@ impl AvsHandle {
             Incoming::LockedRequest(id, reply) => reply(&parked::own(&self.ctx, id).await?),
             Incoming::Retry(id, reply) => reply(&self.retry_locally(id)?),
             Incoming::Opposes(leader, reply) => reply(&self.health.opposes(from, leader)),
-            Incoming::Cause(id, reply) => reply(&self.ctx.authority.origins.trigger(&id)),
+            Incoming::Cause(id, reply) => reply(&self.ctx.authority.own_trigger(&id)),
             Incoming::Response(envelope, reply) => reply(&self.receive_from(from, envelope).await?),
             Incoming::Responses(envelopes, reply) => {
                 if envelopes.len() > MAX_GROUP_ITEMS {

@@ -1,11 +1,11 @@
 //! Moves a new cluster's start block back, so that a reorg cannot move a question before it.
 
 use eigenshift_chain::{Chain, Error, LogQuery};
+use eigenshift_engine_logic::{Callbacks, catch_panic};
+use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_types::logic::CallError;
 
 use super::succession::first_without_repeated_slot;
-use crate::chain::confirmed::final_number;
-use crate::logic::{Callbacks, catch_panic};
 
 /// The deepest reorg that the start block allows for.
 const MAX_MARGIN: u64 = 32;

@@ -4,6 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_engine_diagnosis::answers::Answer;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::findings::{EndedAttempt, Report, one_line, printable};
+use eigenshift_engine_diagnosis::history::Sample;
+use eigenshift_engine_diagnosis::rules::{Seat, Verdict};
+use eigenshift_engine_logic::payloads::{SEARCHED_BYTES, mentions, shortened};
 use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::{B256, CollectTree, NodeId, Outcome, TaskIndex};
@@ -13,16 +19,10 @@ use super::AvsHandle;
 use super::examiner::{Examiner, Open};
 use super::questions::{Lookup, QuestionName};
 use super::view::VERIFY_TIMEOUT;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::{EndedAttempt, Report, one_line, printable};
-use crate::diagnosis::rules::{Seat, Verdict};
-use crate::logic::payloads::{SEARCHED_BYTES, mentions, shortened};
 use crate::status::{
     AttemptRecord, Explanation, History, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Range, Signers, Story,
 };
-use crate::telemetry::answers::Answer;
-use crate::telemetry::history::Sample;
 
 const MAX_ROWS: usize = 100;
 const MAX_SEARCH_BYTES: usize = 128;
@@ -189,7 +189,7 @@ impl<'a> Rows<'a> {
 
     fn row(&mut self, entry: &Entry<'a>) -> QuestionRow {
         let question = &entry.question;
-        let past = self.avs.ctx.findings.past(&question.trigger);
+        let past = self.avs.ctx.diagnosis.findings.past(&question.trigger);
         let is_answered = entry.state == QuestionState::Answered;
         let remembered = past.attempts.last().map_or(0, |last| last.number.saturating_sub(u32::from(is_answered)));
         QuestionRow {
@@ -285,9 +285,9 @@ impl AvsHandle {
         match task {
             _ if !is_public(trigger) => None,
             Some(Task { spec, .. }) => {
-                self.ctx.versions.types(spec.bundle_digest).request(&self.ctx.task(spec).request, limit)
+                self.ctx.versions().types(spec.bundle_digest).request(&self.ctx.task(spec).request, limit)
             }
-            None => self.ctx.findings.requests.lock().peek(trigger).map(|text| shortened(text, limit)),
+            None => self.ctx.diagnosis.findings.requests.lock().peek(trigger).map(|text| shortened(text, limit)),
         }
     }
 
@@ -298,13 +298,13 @@ impl AvsHandle {
     /// One item for each certificate.
     fn decoded_results(&self, task: Option<&Task>, limit: usize) -> impl Iterator<Item = Option<String>> {
         task.into_iter().flat_map(move |task| {
-            let types = self.ctx.versions.types(task.spec.bundle_digest);
+            let types = self.ctx.versions().types(task.spec.bundle_digest);
             task.certificates.values().map(move |result| types.response(&result.payload, result.payload.len(), limit))
         })
     }
 
     fn rows<'a>(&'a self, examiner: Examiner<'a>, now: u64) -> Rows<'a> {
-        Rows { avs: self, examiner, versions: self.ctx.versions.names(), now }
+        Rows { avs: self, examiner, versions: self.ctx.versions().names(), now }
     }
 
     /// One page of the questions, slots and requests that the ledger retains.
@@ -389,7 +389,7 @@ impl AvsHandle {
             task.and_then(|task| Signers::of(state, task)).iter().flat_map(Signers::accounts).collect_tree();
         let has_operators = task.is_some() || entry.state == QuestionState::Open;
         let seats = rows.examiner.roster(*task).filter(|_| has_operators).map_or(&[][..], |roster| &roster.seats);
-        let types = self.ctx.versions.types(task.map_or(state.bundle, |task| task.spec.bundle_digest));
+        let types = self.ctx.versions().types(task.map_or(state.bundle, |task| task.spec.bundle_digest));
         let operators = seats.iter().map(|seat| {
             let report = seat.node.and_then(|node| reports.get(&node));
             let record = seat.node.and_then(|node| records.remove(&node));
@@ -411,7 +411,15 @@ impl AvsHandle {
             reference_time: (*time > 0).then_some(*time),
             request,
             is_running: entry.question.is_running(),
-            attempts: self.ctx.findings.past(trigger).attempts.iter().map(|attempt| rows.attempt(attempt)).collect(),
+            attempts: self
+                .ctx
+                .diagnosis
+                .findings
+                .past(trigger)
+                .attempts
+                .iter()
+                .map(|attempt| rows.attempt(attempt))
+                .collect(),
             operators,
             certificates: task.iter().flat_map(|task| task.certificates.values().cloned()).collect(),
             decoded_request: self.decoded_request(trigger, *task, STORY_BYTES),
@@ -424,8 +432,8 @@ impl AvsHandle {
     pub fn history(&self, range: Range) -> History {
         // Without a leader, the backlog grows although the ledger does not change.
         let sample = Sample { backlog: self.read(|state| self.backlog.open(state)), ..Sample::default() };
-        self.ctx.history.record(self.ctx.env.clock.unix_ms(), &sample);
-        let versions = self.ctx.versions.names();
-        self.ctx.history.history(range, self.ctx.env.clock.unix_ms(), |bundle| versions.get(&bundle).cloned())
+        self.ctx.diagnosis.history.record(self.ctx.env.clock.unix_ms(), &sample);
+        let versions = self.ctx.versions().names();
+        self.ctx.diagnosis.history.history(range, self.ctx.env.clock.unix_ms(), |bundle| versions.get(&bundle).cloned())
     }
 }

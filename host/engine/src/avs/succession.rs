@@ -4,9 +4,13 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_logic::triggers::{Period, plan_event};
+use eigenshift_engine_logic::{Callbacks, Numbering, Schedule};
+use eigenshift_engine_reads::event_log::{MergedPager, Pager};
+use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Closing, Intake, Mark, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
-use eigenshift_ledger::{FIRST_RUNNABLE_VERSION, Phase, Settings, State, majority};
+use eigenshift_ledger::{FIRST_RUNNABLE_VERSION, Phase, Settings, State, Task, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, CollectTree, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
@@ -14,10 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
 use crate::Publication;
-use crate::chain::event_log::{MergedPager, Pager};
-use crate::chain::source_events::is_of_chain;
-use crate::logic::triggers::plan_event;
-use crate::logic::{Callbacks, Numbering, Schedule};
 use crate::peers::poll::enough_agree;
 use crate::peers::{self, messages};
 use crate::questions::cursor::{first_open, skip_overdue};
@@ -141,9 +141,9 @@ fn rewind(state: &State, queue: &mut Queue, start: Position) {
 /// The lowest start block with which no block schedule repeats a slot that it skips with `start_block`. `ready_block`
 /// is the newest block whose slot can be due.
 pub(super) fn first_without_repeated_slot(schedules: &[Schedule], ready_block: u64, start_block: u64) -> u64 {
-    let slots = schedules.iter().filter_map(|schedule| match schedule {
-        Schedule::Blocks { every, .. } => Some(ready_block - ready_block.checked_rem(*every)?),
-        Schedule::Cron { .. } => None,
+    let slots = schedules.iter().filter_map(|schedule| match Period::of(schedule) {
+        Period::Blocks(every) => Some(ready_block - ready_block.checked_rem(every)?),
+        Period::Cron(_) => None,
     });
     slots.filter(|slot| *slot < start_block).max().map_or(0, |slot| slot + 1)
 }

@@ -27,19 +27,19 @@ impl AvsHandle {
     /// The reference timestamp of the newest operator table that this node has seen, in Unix seconds.
     #[must_use]
     pub fn table_time(&self) -> Option<u32> {
-        self.ctx.operator_sets.schedule.lock().newest
+        self.ctx.reads.operator_sets.schedule.lock().newest
     }
 
     /// The seconds between EigenLayer's scheduled operator tables, if this node knows of a schedule.
     #[must_use]
     pub fn table_cadence(&self) -> Option<u32> {
-        self.ctx.operator_sets.schedule.lock().cadence
+        self.ctx.reads.operator_sets.schedule.lock().cadence
     }
 }
 
 /// Follows the registry of the operator's own configuration, so that the ledger has no say in what is stored.
 pub(super) async fn watch(ctx: Arc<AvsContext>) {
-    let Some(set) = ctx.registry.tables() else { return };
+    let Some(set) = ctx.authority.registry().tables() else { return };
     let backoff = Backoff::new(POLL_INTERVAL, MAX_RETRY_INTERVAL);
     let mut follower = Follower { set, seen: 0, stored: 0, retry_at: None, backoff };
     loop {
@@ -66,7 +66,7 @@ impl Follower {
         // The state of an idle node's last polled head may already be pruned on a fast chain.
         let head = ctx.chain.head().await?;
         let Some(newest) = table::newest(ctx.chain.as_ref(), &self.set, head.block.hash).await? else { return Ok(()) };
-        ctx.operator_sets.schedule.lock().newest = Some(newest.time);
+        ctx.reads.operator_sets.schedule.lock().newest = Some(newest.time);
         if newest.time != self.seen {
             self.seen = newest.time;
             self.retry_at = Some(Duration::ZERO);
@@ -77,7 +77,7 @@ impl Follower {
         }
         self.retry_at = Some(ctx.now() + self.backoff.next_delay());
         let stored = self.store(ctx, &newest, &head).await;
-        ctx.operator_sets.read_cadence(&self.set).await?;
+        ctx.reads.operator_sets.read_cadence(&self.set).await?;
         stored?;
         self.retry_at = None;
         Ok(())
@@ -98,7 +98,7 @@ impl Follower {
         }
         tables.push(newest.clone());
         for table in &tables {
-            if let Err(error) = ctx.operator_sets.keep(&self.set, table).await {
+            if let Err(error) = ctx.reads.operator_sets.keep(&self.set, table).await {
                 outcome = Err(error);
             }
         }

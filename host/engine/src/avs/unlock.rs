@@ -6,6 +6,12 @@
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::Signable;
+
+use crate::context::claims::{guarded_question, scope_of};
+use eigenshift_engine_authority::guard::locks::{Permit, Question, Stored};
+use eigenshift_engine_authority::guard::{Guard, GuardError};
+use eigenshift_engine_authority::refusal::Blocker;
+use eigenshift_engine_reads::operator_sets::Scope;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use eigenshift_types::{B256, Bytes, SignedResponse, TaskIndex, TaskSpec};
@@ -13,11 +19,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
-use crate::chain::operator_sets::Scope;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::signing::guard::blocked::Blocker;
-use crate::signing::guard::locks::{Permit, Question, Stored};
-use crate::signing::guard::{Guard, GuardError};
 use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::dry_call;
 
@@ -167,17 +169,12 @@ fn select(guard: &Guard, scope: UnlockScope, all: Vec<Candidate>) -> Result<(Vec
 }
 
 /// Stores and audits an unlock. Blocks, so a cancelled request cannot separate the two.
-fn apply(
-    guard: &Guard,
-    avs: &str,
-    scope: UnlockScope,
-    permit: Permit,
-    selected: &[Candidate],
-) -> Result<(), GuardError> {
+fn apply(handle: &AvsHandle, scope: UnlockScope, permit: Permit, selected: &[Candidate]) -> Result<(), GuardError> {
     // Before the workers wake, because they may find another blocker.
-    selected.iter().filter_map(|candidate| candidate.task).for_each(|index| guard.blocked.clear(index));
+    selected.iter().filter_map(|candidate| candidate.task).for_each(|index| handle.ctx.refusals.blocked.clear(index));
     let questions: Vec<Question> = selected.iter().map(|candidate| candidate.question).collect();
-    guard.unlock(&questions, permit)?;
+    handle.operator.unlock(&questions, permit)?;
+    let avs = handle.ctx.service.avs.as_str();
     for part in selected.chunks(MAX_QUESTIONS_PER_AUDIT_LINE) {
         let questions: Vec<&str> = part.iter().map(|candidate| candidate.name.as_str()).collect();
         let bundle = permit.bundle.map(tracing::field::display);
@@ -203,7 +200,7 @@ impl AvsHandle {
                     Blocker::IndexTaken => None,
                 },
             };
-            self.ctx.guard.blocked.list(state).into_iter().map(describe).collect()
+            self.ctx.refusals.blocked.list(state).into_iter().map(describe).collect()
         })
     }
 
@@ -216,8 +213,8 @@ impl AvsHandle {
         let (bundle, mut candidates) = self.read(|state| (state.bundle, self.unlock_candidates(state)));
         let permit = scope.permit(bundle);
         candidates.retain(|candidate| !(permit.answers_again && candidate.is_certified));
-        let guard = ctx.guard.clone();
-        let read = ctx.io_pool.run(move || select(&guard, scope, candidates)).await?;
+        let guard = ctx.authority.guard().clone();
+        let read = ctx.pools.io.run(move || select(&guard, scope, candidates)).await?;
         let (selected, listed) = read?;
         let first = selected.first().ok_or_else(|| {
             refused(if permit.answers_again {
@@ -236,9 +233,8 @@ impl AvsHandle {
         let questions = join_all(previews).await;
         let total = selected.len();
         if unlock.accept_two_answers {
-            let guard = ctx.guard.clone();
-            let avs = ctx.service.avs.clone();
-            let applied = ctx.io_pool.run(move || apply(&guard, avs.as_str(), scope, permit, &selected)).await;
+            let handle = self.clone();
+            let applied = ctx.pools.io.run(move || apply(&handle, scope, permit, &selected)).await;
             applied??;
             let handle = self.clone();
             ctx.spawn(async move {
@@ -252,20 +248,22 @@ impl AvsHandle {
 
     fn unlock_candidates(&self, state: &State) -> Vec<Candidate> {
         let ctx = &self.ctx;
-        let is_lost =
-            |first_attempt: u64| has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, first_attempt);
-        let is_older = |id: QuestionId| predates_guard(state, ctx.guard.created_at_block, id.position.block);
+        let is_lost = |first_attempt: u64| {
+            has_lost_guard(state, ctx.identity.node, ctx.authority.guard().predecessor, first_attempt)
+        };
+        let is_older =
+            |id: QuestionId| predates_guard(state, ctx.authority.guard().created_at_block, id.position.block);
         let open = state.tasks.values().filter(|task| task.is_live() || state.queue.waiting_for(task).is_some());
         let with_task = open.map(|task| Candidate {
             name: name_of(task),
-            question: Question::of(task),
+            question: guarded_question(task),
             task: Some(task.spec.index),
             table_time: task.spec.table_time,
             has_waited: task.created_at != task.first_created_at
                 || task.question_id().is_some_and(|id| state.queue.waiting.contains_key(&id)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
             has_lost_guard: is_lost(task.first_created_at)
-                || ctx.guard.may_have_forgotten(&task.trigger, &task.spec)
+                || ctx.authority.guard().may_have_forgotten(&task.trigger, &task.spec)
                 || task.question_id().is_some_and(is_older),
         });
         let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
@@ -287,7 +285,7 @@ impl AvsHandle {
         let header = ctx.chain.header_by_hash(candidate.question.reference_block.hash).await;
         let known = header?.zip(self.read(|state| state.settings.clone()));
         let (header, settings) = known.ok_or_else(|| RequestError::not_now("a question's block is not known"))?;
-        let found = ctx.operator_sets.of_table(&Scope::of(&settings), &header, Some(time)).await?;
+        let found = ctx.reads.operator_sets.of_table(&scope_of(&settings), &header, Some(time)).await?;
         if found.table_time != Some(time) {
             return Err(refused("the chain has no such operator table: pass a later table's reference timestamp"));
         }
@@ -338,10 +336,10 @@ impl AvsHandle {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_engine_authority::guard::locks::Lock;
     use eigenshift_testing::ledger::block;
 
     use super::*;
-    use crate::signing::guard::locks::Lock;
 
     #[test]
     fn an_unlock_covers_only_the_questions_of_its_scope() {

@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use eigenshift_chain::RequestTotals;
+use eigenshift_engine_diagnosis::counters::Counters;
+use eigenshift_engine_diagnosis::times::Histogram;
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::observed::Entry;
+use eigenshift_env::cache::Cache;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::duration::millis;
-use eigenshift_types::logic::{self, Observation, Usage};
+use eigenshift_types::logic::{self, EventFilter, Observation, Usage};
 use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
 use futures::future::{join_all, join3};
 use tracing::Instrument;
 
 use super::{AvsHandle, reversion};
-use crate::logic::catch_panic;
-use crate::logic::observed::Entry;
+use crate::context::claims::terms_of;
 use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
 use crate::shared_map::ProofError;
@@ -21,8 +25,6 @@ use crate::status::{
     StateProof, TallyStatus, TaskStatus, archive_advice,
 };
 use crate::tasks::submit::submission::is_complete;
-use crate::telemetry::counters::Counters;
-use crate::telemetry::times::Histogram;
 
 /// Other queries of the public listener wait meanwhile.
 const FILTERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,8 +38,11 @@ fn without_unverified(status: TaskStatus, verdict: Result<(), ResultError>) -> T
     TaskStatus { certificates: Vec::new(), unverified: Some(format!("{}: {error}", error.code())), ..status }
 }
 
+/// For each version: when the entry expires (monotonic), and the filters that the public listener shows, unless their call failed.
+pub(super) type ShownFilters = Cache<B256, (Duration, Option<Vec<EventFilter>>), 16>;
+
 impl AvsHandle {
-    /// Task latencies: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
+    /// Task latencies: one histogram for each of [`Step::ALL`](eigenshift_engine_diagnosis::times::Step::ALL).
     #[must_use]
     pub fn steps(&self) -> [Histogram; 3] {
         self.times.steps()
@@ -66,7 +71,7 @@ impl AvsHandle {
         if !self.ctx.rules().is_runnable() {
             problems.extend(self.status().old_ledger_problem());
         }
-        problems.extend(self.ctx.authority.pins.record().err().map(|error| error.to_string()));
+        problems.extend(self.ctx.authority.pins().record().err().map(|error| error.to_string()));
         problems.extend(self.funds.unpaid().map(|why| why.to_string()));
         if is_empty {
             problems
@@ -81,7 +86,7 @@ impl AvsHandle {
         let endpoints = self.ctx.chain.endpoints().into_iter();
         let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
         let channel = self.channel.lock().as_ref().and_then(ChannelStatus::warning);
-        let revoked = self.ctx.delegations.warnings(self.ctx.credentials(), self.ctx.identity.node);
+        let revoked = self.ctx.reads.delegations.warnings(self.ctx.credentials(), self.ctx.identity.node);
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
@@ -114,30 +119,29 @@ impl AvsHandle {
 
     #[must_use]
     pub fn counters(&self) -> &Counters {
-        &self.ctx.counters
+        &self.ctx.counters()
     }
 
     /// Resources that all versions of the AVS's plugin have used on this node. None for native logic.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
-        let versions = &self.ctx.versions;
+        let versions = self.ctx.versions();
         versions.digests().into_iter().find_map(|digest| versions.get(digest)?.usage())
     }
 
     /// The events that a bundle subscribes to. None if it is not loaded on this node, or fails to name them.
     #[eigenshift_env::boxed]
     pub async fn event_filters(&self, bundle: B256) -> Option<Vec<FilterStatus>> {
-        let versions = &self.ctx.versions;
-        let logic = versions.get(bundle)?;
+        let logic = self.ctx.versions().get(bundle)?;
         let Some(source) = logic.source() else { return Some(Vec::new()) };
         let now = self.ctx.now();
-        if versions.filters.get(&bundle).is_none_or(|(expiry, _)| expiry <= now) {
+        if self.filters.get(&bundle).is_none_or(|(expiry, _)| expiry <= now) {
             // Recorded before the call, because a client that disconnects cancels it.
-            versions.filters.put(bundle, (now + FILTERS_TTL, None));
+            self.filters.put(bundle, (now + FILTERS_TTL, None));
             let own = self.ctx.env.timeout(FILTERS_TIMEOUT, catch_panic(source.event_filters())).await;
-            versions.filters.put(bundle, (now + FILTERS_TTL, own.and_then(Result::ok)));
+            self.filters.put(bundle, (now + FILTERS_TTL, own.and_then(Result::ok)));
         }
-        let own = versions.filters.get(&bundle)?.1?;
+        let own = self.filters.get(&bundle)?.1?;
         let mut all: Vec<_> = own.into_iter().map(|filter| FilterStatus::new(None, filter)).collect();
         for id in logic.source_chains().iter().map(|chain| chain.id()) {
             all.extend(source.chain_event_filters(id).into_iter().map(|filter| FilterStatus::new(Some(id), filter)));
@@ -181,7 +185,7 @@ impl AvsHandle {
         let asks = self.bundles.waiting.lock().collect(|wait| wait.asks.clone());
         let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
         let own_reasons = self.bundles.waiting.lock().collect(|wait| Some(wait.reason()));
-        let rolled_back = ctx.versions.rolled_back.lock().iter().copied().collect();
+        let rolled_back = ctx.trial.rolled_back.lock().iter().copied().collect();
         let channel = self.channel.lock().clone();
         let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
@@ -192,8 +196,8 @@ impl AvsHandle {
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
             active_ms: self.times.since_swap(now),
             active_why: self.bundles.reason.lock().clone(),
-            names: ctx.versions.names(),
-            loaded: ctx.versions.digests(),
+            names: ctx.versions().names(),
+            loaded: ctx.versions().digests(),
             asks,
             waiting,
             rolled_back,
@@ -201,7 +205,7 @@ impl AvsHandle {
             shadows: self.bundles.shadows.progress(),
             ..BundlesStatus::default()
         };
-        let counters = ctx.counters.all();
+        let counters = ctx.counters().all();
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
         let spending = self.funds.status();
         let contacts = &self.health.contacts;
@@ -230,7 +234,7 @@ impl AvsHandle {
             applied: state.applied,
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
             // The operator may copy them into a proposal, and they may have changed since `terms` was read.
-            settings: state.settings.clone().inspect(|shown| drop(ctx.authority.pins.disputes(&shown.into()))),
+            settings: state.settings.clone().inspect(|shown| drop(ctx.authority.pins().disputes(&terms_of(shown)))),
             start_block: state.cluster.as_ref().map(|cluster| cluster.start_block),
             terms,
             publisher_threshold: state.publisher_threshold,

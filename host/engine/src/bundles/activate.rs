@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::versions::{BundleStore, LoadFailure};
+use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::apply::bundles as rules;
 use eigenshift_ledger::command::Shadow;
@@ -22,13 +25,11 @@ use super::shadow::{Shadows, Verdict};
 use super::sources::{add_readings, check_former_lags, obstacle};
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
-use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
-use crate::logic::versions::{BundleStore, LoadFailure};
+use crate::context::claims::scope_of;
 use crate::peers::approvals::{self, Approval};
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::telemetry::counters::Counter;
 
 /// Minimum time between two reports of this node that a bundle waits.
 const WAITING_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -261,9 +262,8 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         audited: None,
         next_waiting_report: Duration::ZERO,
     };
-    let mut history: History = file.read().await.unwrap_or_default();
-    ctx.authority.trust.lock().configured.extend(&history.configured);
-    ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
+    let mut history: History = ctx.authority.read_version_history().await.unwrap_or_default();
+    ctx.trial.rolled_back.lock().clone_from(&history.rolled_back);
     driver.bundles.readings.lock().clone_from(&history.readings);
     let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
@@ -312,7 +312,7 @@ async fn update_history(bundles: &Bundles, history: &mut History, file: &JsonFil
         history.configured.extend(bundles.configured);
         history.configured.retain(|digest| state.publications.contains_key(digest));
     });
-    ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
+    ctx.trial.rolled_back.lock().clone_from(&history.rolled_back);
     add_readings(bundles, &mut history.readings).await;
     bundles.readings.lock().clone_from(&history.readings);
     if *history != before
@@ -346,13 +346,13 @@ impl Driver {
             node: ctx.identity.node,
             leads: ctx.leads(),
             caught_up,
-            loaded: ctx.versions.digests().into_iter().collect_tree(),
+            loaded: ctx.versions().digests().into_iter().collect_tree(),
             loading: self.loads.digests().clone(),
             refused: self.refused.clone(),
             waiting,
             in_shadow_run: self.bundles.shadows.digests(),
             verdicts: self.bundles.shadows.verdicts(),
-            rolled_back: ctx.versions.rolled_back.lock().clone(),
+            rolled_back: ctx.trial.rolled_back.lock().clone(),
             rollback: ctx.ledger.read(|state| RollbackView::of(ctx, state)),
         };
         let actions = ctx.ledger.read(|state| next(state, &local));
@@ -367,7 +367,7 @@ impl Driver {
                     start_shadow(ctx, self.store.as_ref(), &self.bundles.shadows, digest, terms).await
                 }
                 Action::Drop(digest) => {
-                    ctx.versions.remove(digest);
+                    ctx.versions().remove(digest);
                     tracing::info!(bundle = %digest, "bundle dropped: no open task runs it");
                     true
                 }
@@ -400,7 +400,7 @@ impl Driver {
         let signatures: BTreeMap<B256, _> =
             wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature_hash(digest))).collect_tree();
         let before = last_approved(bundles, self.store.as_ref());
-        let held = |digest: B256| Some((digest, obstacle(&self.ctx, digest)?.to_string()));
+        let held = |digest: B256| Some((digest, obstacle(bundles, digest)?.to_string()));
         let held: BTreeMap<B256, String> = self.ctx.ledger.read(proposed).into_iter().filter_map(held).collect_tree();
         let mut waiting = bundles.waiting.lock();
         waiting.retain(&signatures, before);
@@ -410,8 +410,8 @@ impl Driver {
 
     fn loaded(&mut self, digest: B256, loaded: Loaded) {
         match loaded {
-            Loaded::Logic(logic) => {
-                self.ctx.versions.insert(logic);
+            Loaded::Admitted(version) => {
+                version.install();
                 // Wake the tasks that wait for the bundle.
                 self.ctx.ledger.notify_watchers();
             }
@@ -433,7 +433,7 @@ impl Driver {
             let mut on_disk = self.store.kept().await?;
             // Keep the bundle that the AVS started with: the permissions of new bundles may be compared with its permissions.
             // Keep the newest release too: a recovery from a captured ledger starts with it.
-            let newest = self.ctx.authority.pins.record().ok().and_then(|record| record.newest_release);
+            let newest = self.ctx.authority.pins().record().ok().and_then(|record| record.newest_release);
             on_disk.retain(|digest| {
                 *digest != self.bundles.started_with && newest.as_ref().is_none_or(|(newest, _)| newest != digest)
             });
@@ -446,7 +446,7 @@ impl Driver {
         match deleting.await {
             Ok(()) => self.cleaned_at = Some(now),
             Err(error) => {
-                self.ctx.counters.add(Counter::BundleCollection, "failed");
+                self.ctx.counters().add(Counter::BundleCollection, "failed");
                 tracing::warn!("old bundles were not deleted: {error}");
             }
         }
@@ -468,7 +468,7 @@ async fn start_shadow(
             true
         }
         Err(why) => {
-            ctx.counters.add(Counter::Shadow, "not-loaded");
+            ctx.counters().add(Counter::Shadow, "not-loaded");
             tracing::warn!(bundle = %digest, "cannot start the bundle's shadow run yet: {why}");
             false
         }
@@ -479,11 +479,11 @@ async fn start_shadow(
 async fn propose_and_count(ctx: &AvsContext, command: Command, event: Counter) -> bool {
     match ctx.ledger.propose(&command).await {
         Ok(_) => {
-            ctx.counters.add(event, "logged");
+            ctx.counters().add(event, "logged");
             true
         }
         Err(error) => {
-            ctx.counters.add(event, "not-logged");
+            ctx.counters().add(event, "not-logged");
             tracing::debug!("{} not committed yet: {error}", event.name());
             false
         }
@@ -500,7 +500,7 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
             propose_and_count(ctx, Command::Activate { digest, approvals }, Counter::BundleActivation).await
         }
         Err(error) => {
-            ctx.counters.add(Counter::BundleActivation, "not-approved");
+            ctx.counters().add(Counter::BundleActivation, "not-approved");
             tracing::debug!(bundle = %digest, "bundle not active yet: {error}");
             false
         }
@@ -511,14 +511,14 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSignature, RequestError> {
     let Bundles { ctx, shadows, .. } = bundles;
     // The ledger may still count a report from before the active bundle was loaded here, or from an earlier proposal.
-    if let Some(why) = obstacle(ctx, digest) {
+    if let Some(why) = obstacle(bundles, digest) {
         return Err(RequestCode::NotApproved.error(why));
     }
     check_former_lags(bundles, digest).await?;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let down = down_members(ctx, digest, &set).await;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
-    let was_rolled_back = ctx.versions.rolled_back.lock().contains(&digest);
+    let was_rolled_back = ctx.trial.rolled_back.lock().contains(&digest);
     let checked = ctx.ledger.read(|state| {
         rules::check_activation_without(state, digest, &set, &down)?;
         if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_rolled_back) {
@@ -549,7 +549,7 @@ enum OperatorSetError {
 /// Reads the operator set at the head of the chain.
 async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, OperatorSetError> {
     let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(OperatorSetError::NoSettings)?;
-    Ok(ctx.operator_sets.newest(&Scope::of(&settings)).await?)
+    Ok(ctx.reads.operator_sets.newest(&scope_of(&settings)).await?)
 }
 
 async fn propose_operator_set(ctx: &AvsContext) -> bool {
@@ -558,7 +558,7 @@ async fn propose_operator_set(ctx: &AvsContext) -> bool {
             propose_and_count(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), Counter::OperatorSet).await
         }
         Err(error) => {
-            ctx.counters.add(Counter::OperatorSet, "not-read");
+            ctx.counters().add(Counter::OperatorSet, "not-read");
             tracing::debug!("operator set not read yet: {error}");
             false
         }
@@ -568,11 +568,11 @@ async fn propose_operator_set(ctx: &AvsContext) -> bool {
 async fn transfer_leadership(ctx: &AvsContext, to: NodeId) -> bool {
     match ctx.group.transfer_leadership(to).await {
         Ok(()) => {
-            ctx.counters.add(Counter::BundleHandOver, "completed");
+            ctx.counters().add(Counter::BundleHandOver, "completed");
             true
         }
         Err(error) => {
-            ctx.counters.add(Counter::BundleHandOver, "failed");
+            ctx.counters().add(Counter::BundleHandOver, "failed");
             tracing::debug!("this node still leads without the active bundle: {error}");
             false
         }

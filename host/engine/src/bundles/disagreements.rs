@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_engine_authority::guard::GuardedTask;
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::{B256, CollectTree, Outcome, ResponseKey, SignedResponse, TaskIndex};
 
 use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
 use crate::context::applications::ApplicationTasks;
-use crate::signing::guard::GuardedTask;
-use crate::telemetry::counters::Counter;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EndedTask {
@@ -33,7 +33,7 @@ impl EndedTask {
         let Phase::Closed(outcome) = &task.phase else { return None };
         let certified = task.certificates.iter().map(|(key, certificate)| (key.clone(), certificate.digest));
         let expired = *outcome == Outcome::Expired;
-        Some(Self { task: GuardedTask::of(task), certified: certified.collect_tree(), expired })
+        Some(Self { task: GuardedTask::new(&task.trigger, &task.spec), certified: certified.collect_tree(), expired })
     }
 }
 
@@ -113,10 +113,10 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 
 /// Returns the reports of this operator's differing responses, or `None` if it has not responded.
 async fn own_differences(ctx: &AvsContext, task: &EndedTask) -> Option<Vec<Command>> {
-    let guard = ctx.guard.clone();
+    let guard = ctx.authority.guard().clone();
     let guarded = task.task;
     // Without the signing guard's record of the signed responses, there is nothing to compare. `respond` reports the guard's error.
-    let signed = ctx.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
+    let signed = ctx.pools.io.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))
 }
 
@@ -132,11 +132,11 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
         None => *trial.before.insert(baseline_rate(ctx).await),
     };
     if !trial.now.is_worse_than(before) {
-        ctx.counters.add(Counter::Disagreement, "chance");
+        ctx.counters().add(Counter::Disagreement, "chance");
         return;
     }
     for command in trial.held_back.drain(..) {
-        ctx.counters.add(Counter::Disagreement, "reported");
+        ctx.counters().add(Counter::Disagreement, "reported");
         let ctx = Arc::clone(ctx);
         ctx.clone().spawn(async move {
             if let Err(error) = ctx.ledger.propose(&command).await {

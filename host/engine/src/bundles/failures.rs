@@ -3,6 +3,11 @@
 
 use std::sync::Arc;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::observed::ObservationRequest;
+use eigenshift_engine_logic::signer::SignError;
+use eigenshift_engine_logic::versions::ShadowLogic;
 use eigenshift_ledger::Command;
 use eigenshift_types::logic::{Blame, CallError, Question, Task};
 use eigenshift_types::{B256, TaskSpec};
@@ -12,11 +17,6 @@ use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
 use crate::context::AvsContext;
 use crate::context::trial::Suspect;
-use crate::logic::catch_panic;
-use crate::logic::observed::ObservationRequest;
-use crate::logic::signer::SignError;
-use crate::logic::versions::ShadowLogic;
-use crate::telemetry::counters::Counter;
 
 /// Reports a plugin failure. During a trial, it becomes a suspect, which may cause a rollback. Otherwise the report only informs people.
 /// The tasks of applications do not count, because a client chooses their payloads.
@@ -39,7 +39,7 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         return;
     }
     if ctx.application_tasks.contains(&task.trigger) {
-        return ctx.counters.add(Counter::NoAnswer, "application");
+        return ctx.counters().add(Counter::NoAnswer, "application");
     }
     let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
     let bundles = Arc::clone(bundles);
@@ -51,9 +51,9 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         let time = ctx.task(&spec).reference_time;
         // A plugin may trap on a read that failed.
         if !are_readable(ctx, digest, time).await {
-            return ctx.counters.add(Counter::NoAnswer, "source-chain");
+            return ctx.counters().add(Counter::NoAnswer, "source-chain");
         }
-        ctx.counters.add(Counter::NoAnswer, "reported");
+        ctx.counters().add(Counter::NoAnswer, "reported");
         if let Err(error) = ctx.ledger.propose(&Command::NoAnswer { task: index, reason }).await {
             tracing::warn!(task = index, "the plugin's failure was not reported to the cluster: {error}");
         }
@@ -62,7 +62,7 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
 
 /// The version that a rollback would activate.
 pub(crate) fn previous_version(ctx: &AvsContext) -> Option<B256> {
-    let rolled_back = ctx.versions.rolled_back.lock().clone();
+    let rolled_back = ctx.trial.rolled_back.lock().clone();
     ctx.ledger.read(|state| rollback_target(state, &rolled_back))
 }
 
@@ -94,7 +94,7 @@ impl Comparison {
 async fn is_excused(ctx: &AvsContext, bundle: B256, time: u64) -> bool {
     let is_excused = !are_readable(ctx, bundle, time).await;
     if is_excused {
-        ctx.counters.add(Counter::NoAnswer, "source-chain");
+        ctx.counters().add(Counter::NoAnswer, "source-chain");
     }
     is_excused
 }

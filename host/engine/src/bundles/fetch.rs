@@ -1,16 +1,16 @@
 //! Downloads plugin bundles from other members in parts, and serves such parts to other members.
 
 use eigenshift_consensus::Refusal;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::versions::{BundleStore, LoadFailure};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
 use eigenshift_types::{B256, Bytes};
 
 use crate::context::AvsContext;
-use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::peers::bodies::{Part, PartRequest};
 use crate::peers::download::download;
 use crate::peers::messages::BundlePart;
 use crate::rpc::requests::RequestCode;
-use crate::telemetry::counters::Counter;
 
 /// The component, the manifest, and a header.
 const MAX_BUNDLE_BYTES: u64 = MAX_COMPONENT_BYTES as u64 + MAX_MANIFEST_BYTES as u64 + 8;
@@ -37,7 +37,7 @@ pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadF
         match download::<BundlePart>(&ctx.group, node, digest, MAX_BUNDLE_BYTES, ctx.timeouts.request).await {
             Ok(bytes) => return Ok(bytes),
             Err(error) => {
-                ctx.counters.add(Counter::BundleFetch, "failed");
+                ctx.counters().add(Counter::BundleFetch, "failed");
                 why = format!("node {node}: {error}");
             }
         }

@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::trust::UntrustedBundle;
+use eigenshift_engine_authority::versions::{AdmittedVersion, NotAdmitted};
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::versions::{BundleStore, LoadFailure};
 use eigenshift_types::B256;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -13,10 +17,6 @@ use tokio::sync::Semaphore;
 use super::fetch::fetch;
 use super::waiting::{Attempt, Wait};
 use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
-use crate::authority::trust::UntrustedBundle;
-use crate::logic::Callbacks;
-use crate::logic::versions::{BundleStore, LoadFailure};
-use crate::telemetry::counters::Counter;
 
 /// How often a running load checks that its bundle is still needed. The check is too costly for every ledger entry.
 const WANTED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const WANTED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The result of loading a bundle.
 #[derive(Clone)]
 pub(super) enum Loaded {
-    Logic(Arc<dyn Callbacks>),
+    Admitted(AdmittedVersion),
     /// This node will never run the bundle, for this reason.
     Refused(String),
     /// This node's operator must act first.
@@ -83,23 +83,25 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
     let signature = bundles.signature_hash(digest);
     let attempt = bundles.waiting.lock().attempt(signature);
     let wait_for_configuration = |code: &'static str, why: String| {
-        ctx.counters.add(Counter::BundleLoad, code);
+        ctx.counters().add(Counter::BundleLoad, code);
         tracing::warn!(bundle = %digest, "the bundle waits until you change this node's configuration: {why}");
         Loaded::Waiting(attempt, Wait { asks: None, missing: Some(why) })
     };
     let refuse = |why: String| {
-        ctx.counters.add(Counter::BundleLoad, "refused");
+        ctx.counters().add(Counter::BundleLoad, "refused");
         tracing::error!(bundle = %digest, "bundle refused: {why}");
         Loaded::Refused(why.chars().take(MAX_REASON_CHARS).collect())
     };
-    let is_trusted = match bundles.check_trust(store, digest) {
+    let distrust = |why: UntrustedBundle| match why {
+        UntrustedBundle::InvalidSignature => refuse(why.to_string()),
+        _ => wait_for_configuration("untrusted", why.to_string()),
+    };
+    let publication = bundles.publication(digest);
+    let is_trusted = match ctx.authority.check_trust(digest, publication.as_ref()) {
         Ok(()) => true,
         // It may still match the configured bundle, which only its bytes can show.
         Err(UntrustedBundle::FirstBundleMismatch) => false,
-        Err(why @ (UntrustedBundle::UnknownPublisher(_) | UntrustedBundle::TooFewPublishers { .. })) => {
-            return wait_for_configuration("untrusted", why.to_string());
-        }
-        Err(why @ UntrustedBundle::InvalidSignature) => return refuse(why.to_string()),
+        Err(why) => return distrust(why),
     };
     let mut backoff = ctx.timeouts.backoff();
     while is_wanted(bundles, digest) {
@@ -108,54 +110,44 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
             if !store.has(digest).await {
                 store.keep(digest, fetch(ctx, digest).await?).await?;
             }
-            if !is_trusted {
-                if !store.is_configured(digest).await? {
-                    return Ok(wait_for_configuration("untrusted", UntrustedBundle::FirstBundleMismatch.to_string()));
-                }
-                tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
-                ctx.authority.trust.lock().configured.insert(digest);
-                // Another approval would release a quarantined bundle.
-                if !store.is_approved(digest) {
-                    store.approve(digest).await?;
-                }
+            if !is_trusted && !ctx.authority.trust_if_configured(digest).await? {
+                return Err(NotAdmitted::Untrusted(UntrustedBundle::FirstBundleMismatch));
             }
             if let Some(time) = store.call_time(digest).await {
                 ctx.slow.note_fetched(digest, time);
             }
-            if let Some(allows) = store.allows_rollback(digest).await {
-                ctx.versions.allows_rollback.put(digest, allows);
+            // A load can take minutes. Dropping it frees the compiler for other bundles.
+            tokio::select! {
+                biased;
+                admitted = ctx.authority.admit_version(digest, publication.as_ref(), last_approved(bundles, store)) => admitted.map(Some),
+                () = until_unwanted(bundles, digest) => Ok(None),
             }
-            if !store.is_approved(digest)
-                && let Some(asks) = store.review(digest, last_approved(bundles, store)).await?
-            {
+        };
+        match loaded.await {
+            Ok(None) => break,
+            Ok(Some(version)) => {
+                ctx.counters().add(Counter::BundleLoad, "loaded");
+                tracing::info!(bundle = %digest, "bundle loaded");
+                return Loaded::Admitted(version);
+            }
+            Err(NotAdmitted::Untrusted(why)) => return distrust(why),
+            Err(NotAdmitted::Unapproved(asks)) => {
                 let missing = store.missing(digest).await;
-                ctx.counters.add(Counter::BundleLoad, "unapproved");
+                ctx.counters().add(Counter::BundleLoad, "unapproved");
                 tracing::warn!(
                     bundle = %digest,
                     missing = missing.as_deref(),
                     "this node will not run the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
                 );
-                return Ok(Loaded::Waiting(attempt, Wait { asks: Some(asks), missing }));
+                return Loaded::Waiting(attempt, Wait { asks: Some(asks), missing });
             }
-            // A load can take minutes. Dropping it frees the compiler for other bundles.
-            let logic = tokio::select! {
-                biased;
-                logic = store.load(digest) => logic?,
-                () = until_unwanted(bundles, digest) => return Ok(Loaded::NotWanted),
-            };
-            ctx.counters.add(Counter::BundleLoad, "loaded");
-            tracing::info!(bundle = %digest, "bundle loaded");
-            Ok::<Loaded, LoadFailure>(Loaded::Logic(logic))
-        };
-        match loaded.await {
-            Ok(loaded) => return loaded,
-            Err(LoadFailure::NotNow(why)) => {
-                ctx.counters.add(Counter::BundleLoad, "will-retry");
+            Err(NotAdmitted::Failed(LoadFailure::NotNow(why))) => {
+                ctx.counters().add(Counter::BundleLoad, "will-retry");
                 tracing::warn!(bundle = %digest, "bundle not loaded yet: {why}");
                 ctx.env.clock.sleep(backoff.next_delay()).await;
             }
-            Err(LoadFailure::Waiting(why)) => return wait_for_configuration("waiting", why),
-            Err(LoadFailure::Refused(why)) => return refuse(why),
+            Err(NotAdmitted::Failed(LoadFailure::Waiting(why))) => return wait_for_configuration("waiting", why),
+            Err(NotAdmitted::Failed(LoadFailure::Refused(why))) => return refuse(why),
         }
     }
     Loaded::NotWanted

@@ -31,13 +31,15 @@ pub(crate) mod waiting;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use eigenshift_engine_authority::trust::signers_of;
+use eigenshift_engine_logic::versions::BundleStore;
+use eigenshift_env::cache::Cache;
+use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_types::{B256, keccak256};
 use parking_lot::Mutex;
 
-use crate::authority::trust::{Signature, UntrustedBundle, signers_of};
 use crate::context::AvsContext;
-use crate::logic::versions::BundleStore;
 use shadow::Shadows;
 use waiting::Waiting;
 
@@ -59,30 +61,40 @@ pub(crate) struct Bundles {
     pub failure: Mutex<Option<String>>,
     /// A copy from this node's version history.
     pub readings: Mutex<sources::Readings>,
+    /// For a new version and the active one: a source chain whose events the new one would read again with another lag.
+    lag_conflicts: Cache<(B256, B256), u64, 32>,
 }
 
 impl Bundles {
+    pub fn new(ctx: Arc<AvsContext>, store: Option<Arc<dyn BundleStore>>, started_with: B256) -> Self {
+        let is_fallback = store.as_ref().is_some_and(|store| store.starts_with_fallback());
+        Self {
+            ctx,
+            store,
+            configured: (!is_fallback).then_some(started_with),
+            started_with,
+            waiting: Mutex::default(),
+            shadows: Shadows::new(),
+            reason: Mutex::default(),
+            failure: Mutex::default(),
+            readings: Mutex::default(),
+            lag_conflicts: Cache::default(),
+        }
+    }
+
     /// Loads all waiting bundles again, because the operator has changed something.
     pub fn retry(&self) {
         self.waiting.lock().retry_all();
         self.ctx.ledger.notify_watchers();
     }
 
-    fn signature(&self, digest: B256) -> Signature {
-        let publication = self.ctx.ledger.read(|state| state.publication(digest).cloned());
-        publication.map_or(Signature::Missing, |publication| {
-            signers_of(&publication, &self.ctx.service, digest).map_or(Signature::Invalid, Signature::By)
-        })
+    fn publication(&self, digest: B256) -> Option<Publication> {
+        self.ctx.ledger.read(|state| state.publication(digest).cloned())
     }
 
     /// Identifies a bundle's signatures without recovering them, which is slow.
     fn signature_hash(&self, digest: B256) -> Option<B256> {
         self.ctx.ledger.read(|state| state.publication(digest).map(|publication| keccak256(&publication.signature)))
-    }
-
-    fn check_trust(&self, store: &dyn BundleStore, digest: B256) -> Result<(), UntrustedBundle> {
-        let signature = self.signature(digest);
-        self.ctx.authority.check_trust(digest, signature, store.is_approved(digest))
     }
 
     fn record_failure(&self, state: &State) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use eigenshift_engine_logic::versions::BundleStore;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::{ProposeBundle, Publication};
 use eigenshift_ledger::reply::CommandError;
@@ -9,7 +10,6 @@ use eigenshift_types::{B256, Bundle, Bytes};
 
 use super::sources::Obstacle;
 use super::{Bundles, wanted};
-use crate::logic::versions::BundleStore;
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{RequestCode, RequestError};
 
@@ -77,7 +77,8 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), Reque
         return Err(RequestCode::UnknownBundle.error(format!("nobody proposed bundle {digest}")));
     }
     // The approval of an unsigned bundle would make it trusted, although the operator has not seen what it requests.
-    bundles.check_trust(store.as_ref(), digest).map_err(|why| RequestCode::UntrustedBundle.error(why.to_string()))?;
+    let trust = bundles.ctx.authority.check_trust(digest, bundles.publication(digest).as_ref());
+    trust.map_err(|why| RequestCode::UntrustedBundle.error(why.to_string()))?;
     if !store.has(digest).await {
         return Err(RequestError::not_now(format_args!("this node has not fetched bundle {digest} yet: try again")));
     }

@@ -21,8 +21,8 @@ pub(super) struct RollbackView {
 
 impl RollbackView {
     pub fn of(ctx: &AvsContext, state: &State) -> Self {
-        let allows = |digest: &B256| ctx.versions.get(*digest).is_some_and(|logic| logic.allows_rollback());
-        let (allowing, forbidding) = ctx.versions.digests().into_iter().partition(allows);
+        let allows = |digest: &B256| ctx.versions().get(*digest).is_some_and(|logic| logic.allows_rollback());
+        let (allowing, forbidding) = ctx.versions().digests().into_iter().partition(allows);
         Self {
             unix_ms: ctx.env.clock.unix_ms(),
             is_trial_open: ctx.trial.is_open(state, ctx.now()),

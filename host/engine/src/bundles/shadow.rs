@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::versions::ShadowLogic;
 use eigenshift_env::cache::Cache;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Shadow;
@@ -18,9 +20,7 @@ use tokio::sync::mpsc;
 use super::Bundles;
 use super::sources::are_readable;
 use crate::context::AvsContext;
-use crate::logic::versions::ShadowLogic;
 use crate::status::ShadowStatus;
-use crate::telemetry::counters::Counter;
 
 /// Maximum number of tasks queued for comparison. Further tasks are skipped.
 const MAX_QUEUED_SAMPLES: usize = 64;
@@ -103,7 +103,7 @@ impl Shadows {
         let bundle = spec.bundle_digest;
         let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), domain, bundle, responses };
         if self.samples.try_send(sample).is_err() {
-            ctx.counters.add(Counter::Shadow, "left-out");
+            ctx.counters().add(Counter::Shadow, "left-out");
         }
     }
 
@@ -211,13 +211,13 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
             match result {
                 Ok(difference) => {
                     let outcome = if difference.is_some() { "different" } else { "same" };
-                    ctx.counters.add(Counter::Shadow, outcome);
+                    ctx.counters().add(Counter::Shadow, outcome);
                     if shadows.record(digest, difference) {
                         ctx.ledger.notify_watchers();
                     }
                 }
                 Err(error) => {
-                    ctx.counters.add(Counter::Shadow, "not-compared");
+                    ctx.counters().add(Counter::Shadow, "not-compared");
                     tracing::debug!(bundle = %digest, "not compared: {error}");
                 }
             }

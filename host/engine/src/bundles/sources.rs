@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_engine_logic::versions::SourceEvents;
+use eigenshift_engine_logic::{Callbacks, Numbering};
+use eigenshift_engine_reads::feed::bounds;
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{B256, CollectTree, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use super::Bundles;
-use crate::chain::feed::bounds;
 use crate::context::AvsContext;
-use crate::logic::versions::SourceEvents;
-use crate::logic::{Callbacks, Numbering};
 use crate::rpc::requests::{RequestCode, RequestError};
 
 /// The `lag` of each source chain whose events create tasks, by chain id.
@@ -49,17 +49,18 @@ fn compare(new: &Lags, active: &Lags) -> Option<Obstacle> {
 }
 
 /// Returns why a bundle must not become active. A node that has not loaded both versions cannot compare them, and has no objection.
-pub(super) fn obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
+pub(super) fn obstacle(bundles: &Bundles, digest: B256) -> Option<Obstacle> {
+    let ctx = &bundles.ctx;
     let active = ctx.ledger.read(|state| state.bundle);
-    let lags_of = |digest: B256| ctx.versions.get(digest).map(|logic| lags(logic.as_ref()));
-    let former_lag = || ctx.versions.lag_conflicts.get(&(digest, active)).map(Obstacle::FormerLag);
+    let lags_of = |digest: B256| ctx.versions().get(digest).map(|logic| lags(logic.as_ref()));
+    let former_lag = || bundles.lag_conflicts.get(&(digest, active)).map(Obstacle::FormerLag);
     compare(&lags_of(digest)?, &lags_of(active).unwrap_or_default())
         .or_else(former_lag)
         .or_else(|| index_obstacle(ctx, digest))
 }
 
 fn index_obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
-    let logic = ctx.versions.get(digest).filter(|logic| logic.numbering() == Some(Numbering::Contract))?;
+    let logic = ctx.versions().get(digest).filter(|logic| logic.numbering() == Some(Numbering::Contract))?;
     let before = ctx.active_logic()?.numbering();
     let first = logic.first_index();
     // An automatic rollback cannot raise `first-index`.
@@ -115,7 +116,7 @@ fn overlap(new: Reading, earlier: &[Reading]) -> Overlap {
 
 /// None if the bundle has no triggers on the chain, or if this node does not have it.
 async fn reading(bundles: &Bundles, digest: B256, chain_id: u64) -> Option<Reading> {
-    let events = match bundles.ctx.versions.get(digest) {
+    let events = match bundles.ctx.versions().get(digest) {
         Some(logic) => SourceEvents {
             lag: lags(logic.as_ref()).remove(&chain_id)?,
             filters: logic.source()?.chain_event_filters(chain_id),
@@ -134,7 +135,7 @@ pub(super) async fn add_readings(bundles: &Bundles, readings: &mut Readings) {
     let (active, mut digests) = ctx.ledger.read(|state| (state.bundle, state.former_bundles.clone()));
     digests.push_back(active);
     for digest in digests {
-        let lags = ctx.versions.get(digest).map(|logic| lags(logic.as_ref())).unwrap_or_default();
+        let lags = ctx.versions().get(digest).map(|logic| lags(logic.as_ref())).unwrap_or_default();
         for chain_id in lags.into_keys() {
             let found = reading(bundles, digest, chain_id).await;
             readings.entry(chain_id).or_default().extend(found);
@@ -146,7 +147,7 @@ pub(super) async fn add_readings(bundles: &Bundles, readings: &mut Readings) {
 /// [`obstacle`] reports the refusal from then on.
 pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
     let ctx = &bundles.ctx;
-    let Some(logic) = ctx.versions.get(digest) else { return Ok(()) };
+    let Some(logic) = ctx.versions().get(digest) else { return Ok(()) };
     let (active, mut digests) = ctx.ledger.read(|state| (state.bundle, state.former_bundles.clone()));
     digests.push_back(active);
     for chain in logic.source_chains() {
@@ -166,7 +167,7 @@ pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result
             }
         };
         if overlaps {
-            ctx.versions.lag_conflicts.put((digest, active), chain.id());
+            bundles.lag_conflicts.put((digest, active), chain.id());
             return Err(RequestCode::NotApproved.error(Obstacle::FormerLag(chain.id())));
         }
     }
@@ -176,7 +177,7 @@ pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result
 /// Whether this node can read all source chains of a loaded bundle, for a task with this reference time. If not, the bundle's failures say
 /// nothing about the bundle.
 pub(super) async fn are_readable(ctx: &AvsContext, digest: B256, time: u64) -> bool {
-    let chains = ctx.versions.get(digest).map(|logic| logic.source_chains().to_vec()).unwrap_or_default();
+    let chains = ctx.versions().get(digest).map(|logic| logic.source_chains().to_vec()).unwrap_or_default();
     for chain in chains {
         // The anchor may be cached, so also ask the endpoint for its block.
         let is_readable = match chain.anchor(time).await {

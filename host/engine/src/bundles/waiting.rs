@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::findings::Fault;
+use eigenshift_engine_logic::versions::Asks;
 use eigenshift_types::{B256, CollectTree};
-
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::Fault;
-use crate::logic::versions::Asks;
 
 /// Why a bundle waits. At least one field is set.
 #[derive(Clone, Debug)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use eigenshift_chain::pace::{Pace, Tolerance};
 use eigenshift_chain::{Chain, Error, Header};
+use eigenshift_engine_reads::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS, MAX_ENDPOINT_LAG_TIME};
+use eigenshift_engine_reads::pace::blocks_in;
 use eigenshift_types::BlockRef;
 
-use crate::chain::confirmed::{self, MAX_ENDPOINT_LAG_BLOCKS, MAX_ENDPOINT_LAG_TIME};
-use crate::chain::pace::blocks_in;
 use crate::context::AvsContext;
 
 /// The interval between checks of final blocks while a cluster is idle. 32 blocks are an epoch of Ethereum.

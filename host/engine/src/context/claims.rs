@@ -1,19 +1,32 @@
-//! Copies what the [authority](crate::authority) needs out of the ledger. Do not call these inside a ledger read.
+//! Copies what the authority needs out of the ledger. Do not call these inside a ledger read.
 
+use eigenshift_engine_authority::candidate::{Candidate, Claims};
+use eigenshift_engine_authority::guard::locks::Question;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_authority::terms::{FREE_REFERENCE_LAG, Terms};
+use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_ledger::{Settings, State, Task};
 
 use super::AvsContext;
-use crate::authority::candidate::{Candidate, Claims};
-use crate::authority::refusal::NoResponse;
-use crate::authority::terms::{FREE_REFERENCE_LAG, Terms};
 
-impl From<&Settings> for Terms {
-    fn from(settings: &Settings) -> Self {
-        let Settings { confirmations, ledger_version, .. } = *settings;
-        let max_reference_lag = settings.reference_lag.max(FREE_REFERENCE_LAG);
-        Self { quorums: settings.quorums.clone(), confirmations, ledger_version, max_reference_lag }
-    }
+/// The terms that a cluster's settings offer.
+#[must_use]
+pub fn terms_of(settings: &Settings) -> Terms {
+    let Settings { confirmations, ledger_version, .. } = *settings;
+    let max_reference_lag = settings.reference_lag.max(FREE_REFERENCE_LAG);
+    Terms { quorums: settings.quorums.clone(), confirmations, ledger_version, max_reference_lag }
+}
+
+/// Which operators a cluster's settings name.
+pub(crate) fn scope_of(settings: &Settings) -> Scope {
+    let Settings { registry, curve, .. } = *settings;
+    Scope { registry, curve, quorums: settings.quorums.numbers.clone() }
+}
+
+/// A task's question, as the signing guard identifies it.
+pub(crate) fn guarded_question(task: &Task) -> Question {
+    Question::new(&task.trigger, &task.spec, task.first_created_at)
 }
 
 impl AvsContext {
@@ -21,7 +34,7 @@ impl AvsContext {
         let settings = state.settings.as_ref();
         let settings = settings.ok_or_else(|| NoResponse::later("it has not received the cluster's settings yet"))?;
         Ok(Claims {
-            terms: settings.into(),
+            terms: terms_of(settings),
             is_member: state.members.contains_key(&self.identity.node),
             registry: settings.registry,
             scheme: settings.scheme(),
@@ -42,7 +55,7 @@ impl AvsContext {
         let index = task.spec.index;
         let is_later_attempt = created_at != first_created_at;
         self.ledger.read(|state| {
-            let listed = state.sets.get(&task.spec.set_digest).and_then(|set| set.by_address(self.account));
+            let listed = state.sets.get(&task.spec.set_digest).and_then(|set| set.by_address(self.authority.account()));
             Ok(Candidate {
                 trigger: task.trigger.clone(),
                 spec: task.spec.clone(),

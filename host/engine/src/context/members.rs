@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use eigenshift_engine_reads::delegations::{Credential, Purpose, REFRESH_INTERVAL};
 use eigenshift_ledger::State;
 use eigenshift_types::{Address, B256, CollectTree, NodeId};
 
 use super::AvsContext;
-use crate::chain::delegations::{Credential, Purpose, REFRESH_INTERVAL};
 
 /// The accounts of the members and of the latest logged set.
 pub(crate) fn known_accounts(state: &State) -> Vec<Address> {
@@ -25,7 +25,8 @@ pub(crate) fn is_expected_to_sign(state: &State, node: NodeId, bundle: B256) -> 
 impl AvsContext {
     pub fn credentials(&self) -> BTreeMap<NodeId, Credential> {
         self.ledger.read(|state| {
-            self.delegations
+            self.reads
+                .delegations
                 .credentials(&state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree())
         })
     }
@@ -33,7 +34,7 @@ impl AvsContext {
     /// Returns the members whose word is known to count with their operators' stake.
     pub async fn counted_members(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
         let mut members = self.credentials();
-        let uncounted = self.delegations.uncounted(&members, purpose).await;
+        let uncounted = self.reads.delegations.uncounted(&members, purpose).await;
         let superseded = self.authority.pin_joins(&members).await.unwrap_or_default();
         members.retain(|node, _| !uncounted.contains_key(node) && !superseded.contains(node));
         members
@@ -54,7 +55,7 @@ impl AvsContext {
                 self.authority.pin_joins(&members).await.ok();
                 self.authority.evict_pins(&claims, &members).await.ok();
             }
-            self.delegations.refresh(self.credentials(), self.identity.node).await;
+            self.reads.delegations.refresh(self.credentials(), self.identity.node).await;
             let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
             let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;
         }

@@ -2,12 +2,14 @@
 //! native callbacks), and the timeouts.
 
 pub(crate) mod applications;
+pub(crate) mod blocked;
 pub(crate) mod blocks;
-mod claims;
+pub(crate) mod claims;
 pub(crate) mod fees;
-pub(crate) mod finality;
 pub(crate) mod members;
-mod old_ledger;
+pub(crate) mod pruned;
+pub(crate) mod refusals;
+pub(crate) mod sightings;
 pub(crate) mod since;
 pub(crate) mod slow;
 pub(crate) mod trial;
@@ -21,11 +23,20 @@ use std::time::Duration;
 
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{Group, Leadership};
+use eigenshift_engine_authority::Authority;
+use eigenshift_engine_authority::versions::LoadedVersions;
+use eigenshift_engine_diagnosis::Reporter;
+use eigenshift_engine_diagnosis::counters::{Counter, Counters};
+use eigenshift_engine_logic::Callbacks;
+use eigenshift_engine_logic::long_calls::LongCalls;
+use eigenshift_engine_logic::observed::Observed;
+use eigenshift_engine_reads::Reads;
 use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{
-    Address, CollectTree, Identity, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic,
+    Address, B256, CollectTree, Identity, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec,
+    logic,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -34,26 +45,13 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
-use crate::authority::Authority;
-use crate::chain::delegations::Delegations;
-use crate::chain::event_log::EventFinder;
-use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
-use crate::context::fees::FeeHold;
-use crate::context::finality::FinalAnswers;
+use crate::context::refusals::Refusals;
+use crate::context::sightings::Sightings;
 use crate::context::since::Since;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
-use crate::diagnosis::findings::Findings;
-use crate::logic::Callbacks;
-use crate::logic::long_calls::LongCalls;
-use crate::logic::observed::Observed;
-use crate::logic::refusals::Refusals;
-use crate::logic::versions::LoadedVersions;
 use crate::replication::ledger::LedgerClient;
-use crate::signing::guard::Guard;
-use crate::telemetry::counters::{Counter, Counters};
-use crate::telemetry::history::Recorder;
 
 /// How long work waits for a new head. It is half the time in which a member must reply to a ping.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -141,73 +139,61 @@ impl Default for Timeouts {
     }
 }
 
-/// State shared by all components of one AVS. The signing keys are private to the authority, and the funds are passed only to the
-/// components that need them.
+#[derive(Clone)]
+pub(crate) struct Pools {
+    /// Threads for curve arithmetic.
+    pub bls: Pool,
+    /// Threads for calls that block on an fsync.
+    pub io: Pool,
+}
+
+/// The handles that all components of one AVS share. None of them can sign, spend, or make the authority accept something: the outbox
+/// and the operator's control go only to the components that need them.
 pub(crate) struct AvsContext {
     pub env: Env,
+    pub pools: Pools,
+    pub timeouts: Timeouts,
+    pub stop: CancellationToken,
     pub service: Service,
-    /// The registry in the operator's own configuration. The ledger's may be forged.
-    pub registry: Registry,
     pub identity: Identity,
-    /// The operator's account.
-    pub account: Address,
-    /// Derived from the operator's BLS key.
-    pub operator_id: OperatorId,
     pub ledger: LedgerClient,
     pub group: Group,
     pub chain: Arc<dyn Chain>,
-    pub guard: Guard,
-    pub versions: Arc<LoadedVersions>,
-    pub trial: Trial,
+    pub reads: Arc<Reads>,
+    pub authority: Arc<Authority>,
+    pub diagnosis: Reporter,
     pub long_calls: LongCalls,
     pub slow: SlowWork,
-    pub operator_sets: Arc<OperatorSets>,
-    pub delegations: Arc<Delegations>,
-    pub authority: Authority,
-    /// Threads for curve arithmetic.
-    pub bls_pool: Pool,
-    /// Threads for calls that block on an fsync.
-    pub io_pool: Pool,
-    pub timeouts: Timeouts,
-    /// Whether only contract events create tasks.
-    pub events_only: bool,
-    /// When this node first saw each unsettled task (one that has not ended, or whose receipt is disputed). Lock order: take this lock
-    /// inside a ledger read, or while holding no other lock.
-    pub first_seen: Mutex<Since<TaskId>>,
-    pub fee_hold: Mutex<FeeHold>,
-    pub final_answers: FinalAnswers,
-    pub events: Arc<EventFinder>,
+    pub trial: Trial,
     pub refusals: Refusals,
-    pub findings: Findings,
-    pub history: Recorder,
+    pub sightings: Sightings,
     pub application_tasks: ApplicationTasks,
-    pub counters: Counters,
-    /// Counts the event scans whose blocks will not be read again. Each ends a rest, in which only the rescan covers recent reorgs.
-    pub unrepeated_scans: AtomicU64,
-    /// Whether this AVS has told its chain that it is idle.
-    pub is_idle: AtomicBool,
-    /// Set once the workers may start.
-    pub runnable: tokio::sync::OnceCell<()>,
-    pub stop: CancellationToken,
 }
 
 eigenshift_env::thread_safe!(
-    AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
-    trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow, findings, history, delegations, registry, account, authority, final_answers, unrepeated_scans,
-    is_idle, runnable,
+    AvsContext: env, pools, timeouts, stop, service, identity, ledger, group, chain, reads, authority, diagnosis,
+    long_calls, slow, trial, refusals, sightings, application_tasks,
 );
 
 impl AvsContext {
+    pub fn versions(&self) -> &LoadedVersions {
+        self.authority.versions()
+    }
+
+    pub const fn counters(&self) -> &Counters {
+        &self.diagnosis.counters
+    }
+
+    /// Whether a later version has `rollback = false`, and so bars operators from signing anything new under `bundle`.
+    pub fn is_barred(&self, state: &State, bundle: B256) -> bool {
+        self.versions()
+            .is_barred(std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev()).copied(), bundle)
+    }
+
     /// Spawns a background job. When the AVS stops, the job is cancelled at its next `await`, as in a crash. All durable state is in the
     /// ledger or the signing guard.
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<Option<T>> {
         self.env.spawn(self.stop.clone().run_until_cancelled_owned(work.boxed()))
-    }
-
-    /// Time since fees last held up all members.
-    pub fn fees_calm_for(&self) -> Duration {
-        self.fee_hold.lock().calm_for(self.now())
     }
 
     /// Spawns a component that runs until the AVS stops, and restarts it if it panics.
@@ -229,7 +215,7 @@ impl AvsContext {
             if AssertUnwindSafe(attempt).catch_unwind().await.is_ok() {
                 return;
             }
-            self.counters.add(Counter::Panic, "began-again");
+            self.counters().add(Counter::Panic, "began-again");
             tracing::error!("a component of this AVS panicked and will restart: please report the panic message");
             self.env.clock.sleep(backoff.next_delay()).await;
         }
@@ -257,7 +243,7 @@ impl AvsContext {
 
     /// Time since this node first saw an unsettled task.
     pub fn age(&self, task: TaskId) -> Duration {
-        self.first_seen.lock().age(&task, self.now())
+        self.sightings.tasks.lock().age(&task, self.now())
     }
 
     /// Converts a task to the form that callbacks receive.
@@ -287,18 +273,18 @@ impl AvsContext {
 
     /// The version of the logic that must run a task, if it is loaded.
     pub fn logic_of(&self, spec: &TaskSpec) -> Option<Arc<dyn Callbacks>> {
-        self.versions.get(spec.bundle_digest)
+        self.versions().get(spec.bundle_digest)
     }
 
     /// The version of the logic that runs new tasks, if it is loaded.
     pub fn active_logic(&self) -> Option<Arc<dyn Callbacks>> {
-        self.versions.get(self.ledger.read(|state| state.bundle))
+        self.versions().get(self.ledger.read(|state| state.bundle))
     }
 
     /// The longest time that a certified answer may wait for its batch, among the loaded versions of the logic.
     pub fn batch_wait(&self) -> Duration {
         let waits =
-            self.versions.digests().into_iter().filter_map(|digest| Some(self.versions.get(digest)?.batch()?.wait));
+            self.versions().digests().into_iter().filter_map(|digest| Some(self.versions().get(digest)?.batch()?.wait));
         waits.max().unwrap_or_default()
     }
 

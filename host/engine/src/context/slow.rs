@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_engine_logic::extra_time;
 use eigenshift_env::cache::Cache;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{State, Task, TriggerId};
@@ -12,7 +13,6 @@ use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use eigenshift_types::{B256, CollectTree, TaskSpec};
 
 use super::AvsContext;
-use crate::logic::extra_time;
 
 const MAX_FETCHED: usize = 64;
 const MAX_ASKED: usize = 1024;
@@ -89,7 +89,7 @@ impl AvsContext {
 impl AvsContext {
     /// The time limit of a bundle's long calls. Zero unless the bundle is slow.
     pub fn extra_time(&self, bundle: B256) -> Duration {
-        match self.versions.get(bundle) {
+        match self.versions().get(bundle) {
             Some(logic) => extra_time(logic.call_time()),
             None => self.slow.fetched.get(&bundle).unwrap_or_default(),
         }
@@ -97,7 +97,7 @@ impl AvsContext {
 
     /// The [`Self::extra_time`] of all slow bundles.
     pub fn extra_times(&self) -> BTreeMap<B256, Duration> {
-        let mut bundles = self.versions.digests();
+        let mut bundles = self.versions().digests();
         bundles.extend(self.slow.fetched.lock().iter().map(|(bundle, _)| *bundle));
         let times = bundles.into_iter().map(|bundle| (bundle, self.extra_time(bundle)));
         times.filter(|(_, extra)| !extra.is_zero()).collect_tree()
@@ -105,13 +105,13 @@ impl AvsContext {
 
     /// How much longer the creation of a task may take. Zero unless the bundle is slow and may observe.
     pub fn observe_time(&self, bundle: B256) -> Duration {
-        let may_observe = self.versions.get(bundle).is_none_or(|logic| logic.observer().is_some());
+        let may_observe = self.versions().get(bundle).is_none_or(|logic| logic.observer().is_some());
         if may_observe { self.extra_time(bundle) } else { Duration::ZERO }
     }
 
     /// How much longer the response to a task may take. Zero if the bundle observes, because `combine` is no long call.
     pub fn response_time(&self, bundle: B256) -> Duration {
-        let observes = self.versions.get(bundle).is_some_and(|logic| logic.observer().is_some());
+        let observes = self.versions().get(bundle).is_some_and(|logic| logic.observer().is_some());
         if observes { Duration::ZERO } else { self.extra_time(bundle) }
     }
 

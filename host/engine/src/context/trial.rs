@@ -1,8 +1,9 @@
 //! Tracks the active bundle's trial, and collects the failures that may count against it. `tasks::suspects` judges them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use eigenshift_engine_logic::observed::ObservationRequest;
 use eigenshift_ledger::failure::FailedCall;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{Blame, CallError};
@@ -11,7 +12,6 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::AvsContext;
-use crate::logic::observed::ObservationRequest;
 
 /// How long after the trial its last tasks may still cause a rollback. It covers their default expiry, and the reports.
 const GRACE_PERIOD: Duration = Duration::from_secs(120);
@@ -35,6 +35,8 @@ pub(crate) struct Trial {
     seen_running: Mutex<Option<(u64, Duration)>>,
     /// Each with its activation, oldest first.
     suspects: Mutex<VecDeque<(u64, Suspect)>>,
+    /// Previously active versions that the cluster has rolled back.
+    pub rolled_back: Mutex<BTreeSet<B256>>,
 }
 
 /// Whether the trial ran before the newest `later_tasks` tasks were created.
@@ -85,7 +87,7 @@ impl AvsContext {
     /// Returns the activation count, if a failure on this trigger or task belongs to the trial. The tasks of
     /// applications never do: a client could otherwise roll back a plugin with a payload that makes it fail.
     pub fn trial_of(&self, bundle: B256, trigger: &TriggerId, task: Option<&Task>) -> Option<u64> {
-        if self.application_tasks.contains(trigger) || !self.versions.get(bundle)?.allows_rollback() {
+        if self.application_tasks.contains(trigger) || !self.versions().get(bundle)?.allows_rollback() {
             return None;
         }
         self.ledger.read(|state| {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_engine_reads::pace::blocks_in;
 use eigenshift_ledger::majority;
 use eigenshift_types::NodePublicKey;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::Health;
-use crate::chain::pace::blocks_in;
 use crate::peers::{self, messages};
 
 /// An endpoint that lags by this many blocks is behind.

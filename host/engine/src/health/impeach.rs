@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::state::Complaints;
 use eigenshift_ledger::{Command, State};
@@ -15,7 +16,6 @@ use super::rules::{Evidence, Verdict};
 use super::standstill::Standstill;
 use crate::peers::charges::{FORGERY_FINE, RESULTS};
 use crate::peers::{self, PeerError, messages, poll};
-use crate::telemetry::counters::Counter;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
@@ -44,7 +44,7 @@ pub(crate) async fn run(health: Arc<Health>) {
             next_complaint = (leader_and_term, ctx.now() + REPEAT_INTERVAL);
             complain(&health, leader, why.clone());
             if health.may_abandon(leader) && majority_agrees(&health, &voters, leader).await {
-                ctx.counters.add(Counter::Leader, "left");
+                ctx.counters().add(Counter::Leader, "left");
                 tracing::warn!(
                     "this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}"
                 );

@@ -6,6 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Signer;
+use eigenshift_engine_authority::bls_key::BlsSigner;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_outbox::spending::PaymentError;
+use eigenshift_engine_outbox::{Funds, Unpaid};
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::reply::CommandError;
@@ -14,11 +18,7 @@ use eigenshift_types::NodeId;
 use super::Health;
 use crate::context::AvsContext;
 use crate::context::fees::nobody_can_pay;
-use crate::outbox::spending::PaymentError;
-use crate::outbox::{Funds, Unpaid};
 use crate::peers::{self, messages};
-use crate::signing::bls_key::BlsSigner;
-use crate::telemetry::counters::Counter;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node compares its chain head with the other voters' heads once in this many checks.
@@ -46,18 +46,18 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
         if health.own.lock().record_head(head.block, ctx.now()) {
             health.clocks.record_block(&head, ctx.env.clock.as_ref());
             if let Some(base_fee) = ctx.chain.base_fee() {
-                ctx.fee_hold.lock().record_block(base_fee, ctx.now());
+                health.fee_hold.lock().record_block(base_fee, ctx.now());
             }
         }
         health.compare_clocks().await;
         let issue = judge.own_issue(&health, &funds).await;
         // A malicious leader can mark all paying members as down, so only a node that cannot pay believes the ledger.
         if issue.is_some_and(HealthIssue::prevents_payment) && ctx.ledger.read(nobody_can_pay) {
-            ctx.fee_hold.lock().hold(ctx.now());
+            health.fee_hold.lock().hold(ctx.now());
         }
         let previous = std::mem::replace(&mut health.own.lock().issue, issue);
         if let Some(issue) = issue.filter(|issue| Some(*issue) != previous) {
-            ctx.counters.add(Counter::HealthIssue, issue.name());
+            ctx.counters().add(Counter::HealthIssue, issue.name());
         }
         report(ctx, ctx.identity.node, issue).await;
         report_other_members(&health).await;
@@ -135,7 +135,7 @@ impl Judge {
         }
         // By the clock, so that the AVSs of a host ask together.
         let is_due = ctx.now().as_secs() % IDLE_COMPARISON_SECONDS < u64::from(CHECKS_PER_COMPARISON);
-        let asks = is_due || self.is_behind || !ctx.is_idle.load(Ordering::Relaxed);
+        let asks = is_due || self.is_behind || !health.activity.is_idle();
         self.majority_head = if asks { health.poll_majority_head().await } else { None };
     }
 }

@@ -14,6 +14,7 @@
 //! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
 
 mod accusations;
+mod activity;
 mod clocks;
 mod contacts;
 pub(crate) mod deadline;
@@ -30,6 +31,7 @@ mod standstill;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{State, majority};
 use eigenshift_types::NodeId;
@@ -38,9 +40,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::context::AvsContext;
+use crate::context::fees::FeeHold;
 use crate::peers::sample::sample;
 use crate::peers::{self, messages};
-use crate::telemetry::counters::Counter;
 use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::describe_clock_skew;
@@ -72,6 +74,9 @@ pub(crate) struct Health {
     pub contacts: Contacts,
     pub clocks: Clocks,
     pub outvoted: Outvoted,
+    pub activity: activity::Activity,
+    /// The leader's loop shares it.
+    pub fee_hold: Arc<Mutex<FeeHold>>,
     silence: watch::Sender<Option<Silence>>,
     /// Why the cluster cannot accept this node as outbound-only, although it is configured that way.
     pub outbound_only_error: Mutex<Option<String>>,
@@ -90,6 +95,8 @@ impl Health {
             contacts: Contacts::default(),
             clocks: Clocks::default(),
             outvoted: Outvoted::default(),
+            activity: activity::Activity::default(),
+            fee_hold: Arc::default(),
             silence: watch::Sender::new(None),
             outbound_only_error: Mutex::default(),
             peer_heads,
@@ -127,17 +134,17 @@ impl Health {
             leads: ctx.leads(),
             is_auditor: self.is_auditor(),
             is_healthy: self.is_healthy(),
-            fees_calm_for: ctx.fees_calm_for(),
+            fees_calm_for: self.fee_hold.lock().calm_for(ctx.now()),
         };
         let verdict = rules::verdict(evidence, &view);
         match &verdict {
             Verdict::AccuseIdle(node, why) => self.accusations.lock().accuse(*node, why, view.now),
             Verdict::Accuse(node, why) => {
-                ctx.counters.add(Counter::Leader, "accused");
+                ctx.counters().add(Counter::Leader, "accused");
                 self.accusations.lock().accuse(*node, why, view.now);
             }
             Verdict::AccuseRecent(span, why) => {
-                ctx.counters.add(Counter::Leader, "accused");
+                ctx.counters().add(Counter::Leader, "accused");
                 tracing::warn!("this node asks for another leader: {why}");
                 self.accusations.lock().accuse_recent(*span, why, view.now);
             }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{AskError, Group};
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_types::NodeId;
 
 use super::Health;
 use crate::context::AvsContext;
 use crate::peers::{self, PeerError, messages};
-use crate::telemetry::counters::Counter;
 
 /// Time between two probes of a responsive leader.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ impl LeaderProbe {
         }
         self.not_before = self.next;
         if majority_agrees(ctx, leader).await {
-            ctx.counters.add(Counter::Leader, "left");
+            ctx.counters().add(Counter::Leader, "left");
             tracing::warn!("this node abandons its leader, node {leader}: a majority of voters cannot reach it");
             // Until another node leads, this node keeps probing, and keeps refusing to follow the unreachable leader.
             ctx.group.stop_following(leader);

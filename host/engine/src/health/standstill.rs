@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::State;
 use eigenshift_ledger::settings::Mode;
 
@@ -9,7 +10,6 @@ use super::Health;
 use super::rules::{Evidence, Verdict};
 use crate::context::AvsContext;
 use crate::context::since::Since;
-use crate::telemetry::counters::Counter;
 
 /// The values that change when the leader makes progress. Tasks count as progress only in the rotation mode `leadership`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ impl Standstill {
             *self = Self::default();
         }
         if verdict == Verdict::Abandon {
-            ctx.counters.add(Counter::Leader, "left");
+            ctx.counters().add(Counter::Leader, "left");
             tracing::warn!(
                 "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
             );

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{MembershipError, Peer, PeerBook, PeerHealth};
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::{State, majority};
 use eigenshift_types::{CollectTree, NodeId};
 
 use crate::context::AvsContext;
 use crate::replication::replica::peer;
-use crate::telemetry::counters::Counter;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -92,7 +92,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                 Change::Remove(node) => ctx.group.remove(node).await,
             };
             match result {
-                Ok(()) => ctx.counters.add(Counter::Membership, "changed"),
+                Ok(()) => ctx.counters().add(Counter::Membership, "changed"),
                 Err(
                     MembershipError::NotCaughtUp { .. } | MembershipError::ChangeInFlight | MembershipError::Uncertain,
                 ) => {}
@@ -102,7 +102,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                     ctx.env.clock.sleep(ctx.timeouts.down_after).await;
                 }
                 Err(error) => {
-                    ctx.counters.add(Counter::Membership, "refused");
+                    ctx.counters().add(Counter::Membership, "refused");
                     tracing::warn!("membership change failed: {error}");
                 }
             }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use eigenshift_chain::pace::Pace;
 use eigenshift_consensus::PeerHealth;
+use eigenshift_engine_reads::confirmed::MAX_ENDPOINT_LAG;
 use eigenshift_ledger::command::{Command, ComplaintKind, HealthIssue};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task, rotation};
 use eigenshift_types::{B256, BlockRef, NodeId, Outcome, TaskIndex};
 
-use crate::chain::confirmed::MAX_ENDPOINT_LAG;
 use crate::context::Timeouts;
 use crate::context::since::Since;
 use crate::context::slow::{Elapsed, extend};

@@ -1,5 +1,7 @@
 //! Chooses the next leader or aggregator with the AVS's own rotation callback.
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::{Rotation, catch_panic};
 use eigenshift_ledger::command::Command;
 use eigenshift_ledger::rotation::{self, Choice};
 use eigenshift_ledger::settings::{Mode, Order};
@@ -7,8 +9,6 @@ use eigenshift_types::logic::{CallError, Candidate};
 use eigenshift_types::{OperatorId, OperatorSet};
 
 use crate::context::AvsContext;
-use crate::logic::{Rotation, catch_panic};
-use crate::telemetry::counters::Counter;
 
 /// The operators with their stakes, omitting those that are not in `set`.
 fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
@@ -47,7 +47,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
         Some(rotation) => match catch_panic(rotation.next(&candidates, last, seed)).await {
             Ok(index) => candidates.get(index).map_or(round_robin_choice, |candidate| candidate.operator_id),
             Err(error) => {
-                ctx.counters.add(Counter::Rotation, error.code());
+                ctx.counters().add(Counter::Rotation, error.code());
                 tracing::warn!("the plugin did not choose the next leader: {error}");
                 if error.is_transient() {
                     return;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_types::{Address, NodeId};
 use futures::future::join_all;
 
-use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::peers::{self, messages};
 

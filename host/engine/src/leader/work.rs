@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::TransferError;
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Task};
 use eigenshift_types::NodeId;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use super::rotation::choose_next;
+use crate::context::fees::FeeHold;
 use crate::context::{AvsContext, Timeouts};
 use crate::peers::approvals;
-use crate::telemetry::counters::Counter;
 
 /// Maximum number of reassignments that the leader proposes at once.
 const MAX_REASSIGNMENTS: usize = 64;
@@ -52,13 +54,15 @@ struct Cooldown {
     end: Duration,
 }
 
-fn leader_view(ctx: &AvsContext) -> LeaderView {
+fn leader_view(ctx: &AvsContext, fee_hold: &Mutex<FeeHold>) -> LeaderView {
     let head = *ctx.chain.heads().borrow();
     let extra_times = ctx.extra_times();
     let mut working = BTreeSet::new();
     if !extra_times.is_empty() {
-        let is_working =
-            |task: &&Task| extra_times.contains_key(&task.spec.bundle_digest) && ctx.long_calls.is_working_on(task);
+        let is_working = |task: &&Task| {
+            extra_times.contains_key(&task.spec.bundle_digest)
+                && ctx.long_calls.is_working_on(&task.trigger, &task.spec)
+        };
         ctx.ledger.read(|state| working.extend(state.live_tasks().filter(is_working).map(Task::id)));
     }
     let mut stopped = ctx.group.stopped_members();
@@ -66,6 +70,7 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
     if ctx.timeouts.down_after == Timeouts::default().down_after {
         stopped.extend(ctx.group.abandoned_leader());
     }
+    let fees_calm_for = fee_hold.lock().calm_for(ctx.now());
     LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
@@ -77,20 +82,20 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
         head_time: head.timestamp,
         extra_times,
         working,
-        first_seen: ctx.first_seen.lock().clone(),
-        fees_calm_for: ctx.fees_calm_for(),
+        first_seen: ctx.sightings.tasks.lock().clone(),
+        fees_calm_for,
         now: ctx.now(),
     }
 }
 
-pub(crate) async fn run(ctx: Arc<AvsContext>) {
+pub(crate) async fn run(ctx: Arc<AvsContext>, fee_hold: Arc<Mutex<FeeHold>>) {
     let mut changes = ctx.ledger.changes();
     let mut successors = Successors::default();
     let mut local = LeaderState::default();
     let mut endings = Endings::default();
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
-        let view = leader_view(&ctx);
+        let view = leader_view(&ctx, &fee_hold);
         if local.lead(term, view.now) {
             successors.failed.clear();
         }
@@ -114,7 +119,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         }
         choose_next(&ctx).await;
         successors.transfer_leadership(&ctx).await;
-        let view = leader_view(&ctx);
+        let view = leader_view(&ctx, &fee_hold);
         let delay = ctx.ledger.read(|state| next_check_delay(state, &view, &local, &ctx.timeouts));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
@@ -127,7 +132,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 async fn commit(ctx: &AvsContext, command: &Command) -> bool {
     let proposed = ctx.ledger.propose(command).await;
     if let Err(error) = &proposed {
-        ctx.counters.add(Counter::Duty, "refused");
+        ctx.counters().add(Counter::Duty, "refused");
         tracing::debug!(?command, "not committed yet: {error}");
     }
     proposed.is_ok()
@@ -147,7 +152,7 @@ impl Endings {
         let task_ctx = Arc::clone(ctx);
         let ending = ctx.spawn(async move {
             if let Err(error) = approvals::propose_task_end(&task_ctx, command).await {
-                task_ctx.counters.add(Counter::Duty, "refused");
+                task_ctx.counters().add(Counter::Duty, "refused");
                 tracing::debug!(task = task.0, "task not ended yet: {error}");
                 task_ctx.env.clock.sleep(ENDING_RETRY_INTERVAL).await;
             }
@@ -177,11 +182,11 @@ impl Successors {
         let next = ctx.ledger.read(|state| successor(state).filter(|next| *next != ctx.identity.node));
         let Some(next) = next else { return };
         if !self.can_win(ctx, next).await {
-            ctx.counters.add(Counter::HandOver, "failed");
+            ctx.counters().add(Counter::HandOver, "failed");
             return self.start_cooldown(next, &"it does not reach more than half of the voters", ctx.now());
         }
         let result = ctx.group.transfer_leadership(next).await;
-        ctx.counters.add(Counter::HandOver, outcome(&result));
+        ctx.counters().add(Counter::HandOver, outcome(&result));
         if let Some(command) = self.record_transfer(next, &result, ctx.now())
             && let Err(error) = ctx.ledger.propose(&command).await
         {

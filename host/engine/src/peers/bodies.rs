@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use eigenshift_engine_diagnosis::findings::{NodeReport, Report};
+use eigenshift_engine_logic::observed::SignedObservation;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
 #[cfg(feature = "openapi")]
@@ -10,9 +12,6 @@ use eigenshift_types::schemas;
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-
-use crate::diagnosis::findings::{NodeReport, Report};
-use crate::logic::observed::SignedObservation;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reports {

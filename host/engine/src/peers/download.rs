@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use eigenshift_consensus::Group;
+use eigenshift_engine_logic::versions::PART_BYTES;
 use eigenshift_types::{B256, Bytes, NodeId};
 
 use super::bodies::{Part, PartRequest};
 use super::request::Request;
 use super::{PeerError, ask_within};
-use crate::logic::versions::PART_BYTES;
 
 /// Why one member did not deliver a file.
 #[derive(Debug, thiserror::Error)]

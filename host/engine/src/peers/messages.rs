@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_consensus::{Charge, Refusal, Sender};
+use eigenshift_engine_diagnosis::answers::Answer;
+use eigenshift_engine_logic::observed::{ObservationRequest, SignedObservation};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::Attempt;
 use eigenshift_ledger::queue::{QuestionId, QueueUpdate};
@@ -17,8 +19,6 @@ use super::bodies::{
 };
 use super::charges;
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
-use crate::logic::observed::{ObservationRequest, SignedObservation};
-use crate::telemetry::answers::Answer;
 
 /// The leader itself may wait 30 seconds for capacity to open another task.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(35);

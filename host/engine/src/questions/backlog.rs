@@ -5,19 +5,22 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_reads::event_log::{Page, Pager};
+use eigenshift_engine_reads::feed::{Event, Feed};
+use eigenshift_engine_reads::operator_sets::Scope;
+use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::BlockRef;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::chain::event_log::{Page, Pager};
-use crate::chain::feed::{Event, Feed};
-use crate::chain::operator_sets::Scope;
-use crate::chain::pruned::Gap;
-use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
+use crate::context::claims::scope_of;
+use crate::context::pruned::Gap;
 use crate::health::deadline::{Deadline, Excuse};
 use crate::health::rules::{Evidence, Verdict, Work};
 use crate::questions::cursor::first_open;
@@ -26,8 +29,6 @@ use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::Audit;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 
 /// This many of the oldest questions are watched individually. Later events are only counted.
 const MAX_WATCHED: usize = 32;
@@ -222,7 +223,7 @@ impl ChainBacklog {
             self.follow_activation(&mut scan_state);
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
             let checked = self.check_watched().await;
-            check_failures.record(&ctx.counters, ctx.now(), &checked);
+            check_failures.record(ctx.counters(), ctx.now(), &checked);
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
             // An idle leader's own scan reads the same events.
             let rests = scan_state.is_idle && ctx.chain.is_resting() && ctx.leads();
@@ -240,7 +241,7 @@ impl ChainBacklog {
                     tracing::debug!("the block before the cursor is not readable: {error}");
                 }
                 let has_more = self.scan(&mut scan_state).await;
-                scan_failures.record(&ctx.counters, ctx.now(), &has_more);
+                scan_failures.record(ctx.counters(), ctx.now(), &has_more);
                 *self.scan_failure.lock() = has_more.as_ref().err().map(ToString::to_string);
                 // The status of a source chain shows a failure until the next scan.
                 let is_due = has_more.unwrap_or(self.chain_id.is_some());
@@ -276,7 +277,7 @@ impl ChainBacklog {
             let Some(current) = block(known.number).await? else { return Ok(()) };
             if current != known {
                 *anchor = Some(current);
-                ctx.counters.add(Counter::Reorg, "cursor");
+                ctx.counters().add(Counter::Reorg, "cursor");
                 tracing::warn!(
                     "a reorg has replaced the final block {known}: questions in the new blocks up to this number get no task, and \
                      their users must ask again"
@@ -343,7 +344,7 @@ impl ChainBacklog {
         let read = async {
             let settings = ctx.ledger.read(|state| state.settings.clone())?;
             let header = ctx.chain.header_by_hash(id.block_hash).await;
-            ctx.operator_sets.for_attempt(&Scope::of(&settings), &header.ok()??).await.ok()
+            ctx.reads.operator_sets.for_attempt(&scope_of(&settings), &header.ok()??).await.ok()
         };
         // After an overload, a call may only just fit again. A new leader would need time to take over and to retry.
         let margin = ctx.timeouts.overdue.as_secs();
@@ -423,7 +424,7 @@ impl ChainBacklog {
         let page = scan_state.pager.read_retained(&*ctx.chain, feed, from, to).await?;
         if let Some(last) = page.last_pruned {
             let gap = Gap::read(&*ctx.chain, from.block, last).await?;
-            ctx.ledger.read(|state| ctx.events.pruned.note(state, gap));
+            ctx.ledger.read(|state| ctx.sightings.pruned_logs.note(state, gap));
         }
         Ok(page)
     }

@@ -4,6 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::triggers::{MAX_EARLY_MS, Period, schedule_of};
+use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::delegations::Purpose;
+use eigenshift_engine_reads::feed::Event;
+use eigenshift_engine_reads::operator_sets::{Scope, missing_stake};
 use eigenshift_ledger::queue::{Closing, Intake, QuestionId, QueueChange, short_reason};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
@@ -13,15 +19,10 @@ use eigenshift_types::{BlockRef, NodeId};
 use tokio::sync::OnceCell;
 
 use super::Queue;
-use crate::chain::confirmed::final_number;
-use crate::chain::delegations::Purpose;
-use crate::chain::feed::Event;
-use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
-use crate::logic::refusals::Refusal;
-use crate::logic::triggers::{MAX_EARLY_MS, schedule_of};
-use crate::logic::{Schedule, catch_panic};
+use crate::context::claims::scope_of;
+use crate::context::refusals::Refusal;
 use crate::peers::{self, messages};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
@@ -52,7 +53,8 @@ impl<'a> Lookup<'a> {
     /// The event, if it is on the canonical chain.
     async fn event(&self, ctx: &AvsContext) -> Result<Option<&Event>, StepError> {
         let feeds = feeds(ctx).await?;
-        let found = self.found.get_or_try_init(|| ctx.events.find(&*ctx.chain, &feeds, self.id, ctx.now())).await?;
+        let found =
+            self.found.get_or_try_init(|| ctx.reads.events.find(&*ctx.chain, &feeds, self.id, ctx.now())).await?;
         Ok(found.as_ref())
     }
 
@@ -197,7 +199,7 @@ async fn may_forget(
     if !ctx.ledger.read(|state| state.queue.has_passed(id) && !state.is_intake_paused()) {
         return Ok(true);
     }
-    let sightings = &ctx.final_answers.sightings;
+    let sightings = &ctx.sightings.answers;
     let first = match sightings.get(id) {
         Some(first) if ctx.chain.is_canonical(first).await? => first,
         _ => seen,
@@ -329,7 +331,7 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     let settings = settings.ok_or(StepError::NoSettings)?;
     // The polled head lets all questions share one read.
     let head = *ctx.chain.heads().borrow();
-    let set = match ctx.operator_sets.at(&Scope::of(&settings), &head).await {
+    let set = match ctx.reads.operator_sets.at(&scope_of(&settings), &head).await {
         Err(_) if own != Some(Refusal::Invalid) => return Ok(false),
         operators => operators?.set,
     };
@@ -421,11 +423,11 @@ async fn is_slot_over(queue: &Queue, trigger: &TriggerId) -> bool {
     let schedule = logic.source().and_then(|source| schedule_of(source, trigger)).map(|(schedule, _)| schedule);
     let timer = logic.source().and_then(|source| source.timers().into_iter().find(|timer| timer.name == *name));
     let ready_block = Progress::read(ctx, schedule.as_slice(), unix_ms).await.ready_block;
-    let current = match (schedule, timer) {
-        (Some(Schedule::Cron { schedule, .. }), _) => {
+    let current = match (schedule.as_ref().map(Period::of), timer) {
+        (Some(Period::Cron(schedule)), _) => {
             unix_ms.and_then(|now| schedule.last_firing(now / 1000)).map(|time| time.saturating_mul(1000))
         }
-        (Some(Schedule::Blocks { every, .. }), _) => ready_block.map(|ready| ready - ready % every.max(1)),
+        (Some(Period::Blocks(every)), _) => ready_block.map(|ready| ready - ready % every.max(1)),
         (None, Some(timer)) => unix_ms.map(|now| slot_at(timer.every, now).1),
         // Only the node whose configuration has this timer knows its period.
         (None, None) => ctx.ledger.read(|state| newest_slot(state, name)),

@@ -2,7 +2,7 @@
 //! task, or waits for a retry.
 //!
 //! The cursor moves only over final blocks. Each voter reads those blocks itself, so neither a leader nor one faulty endpoint can skip a
-//! question. Blocks with [pruned logs](crate::chain::pruned) hold it back until their deadline, and so do the questions that the
+//! question. Blocks with [pruned logs](eigenshift_engine_reads::pruned) hold it back until their deadline, and so do the questions that the
 //! [tally](super::tally) cannot account for.
 
 use std::time::Duration;
@@ -10,6 +10,11 @@ use std::time::Duration;
 use eigenshift_chain::Error;
 use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::source::search::{boundary, header};
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::event_log::{MergedPager, OVERLAP, Page};
+use eigenshift_engine_reads::feed::Event;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, MAX_CHANGES, Position, QueueChange};
 use eigenshift_types::BlockRef;
@@ -18,17 +23,12 @@ use futures::future::join_all;
 
 use super::state::Report;
 use super::{MAX_CONCURRENT_CHECKS, Queue, tally, window};
-use crate::chain::confirmed::final_number;
-use crate::chain::event_log::{MergedPager, OVERLAP, Page};
-use crate::chain::feed::Event;
-use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::is_idle_check_due;
+use crate::context::pruned::Gap;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, assess_or_refuse, block_time};
 use crate::tasks::sources::feeds::feeds;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 
 /// Minimum distance by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
 /// it lets the ledger drop *marks*, which are its records of handled events after the cursor.
@@ -76,7 +76,7 @@ impl CursorProgress {
             return Ok(StopReason::Target);
         }
         let now = ctx.chain.heads().borrow().timestamp;
-        let skips_pruned = !ctx.ledger.read(|state| ctx.events.pruned.is_open(state, now));
+        let skips_pruned = !ctx.ledger.read(|state| ctx.sightings.pruned_logs.is_open(state, now));
         let feeds = feeds(ctx).await?;
         let page = self.pager.read(&*ctx.chain, &feeds, self.position, target.block, skips_pruned).await?;
         if let Some(last) = page.last_pruned
@@ -139,9 +139,9 @@ async fn give_up_pruned(ctx: &AvsContext, first: u64, last: u64, last_final: u64
     let found = Gap::read(&*ctx.chain, first, last).await?;
     let unchecked = Gap::read(&*ctx.chain, first, last_final).await?;
     let now = ctx.chain.heads().borrow().timestamp;
-    let is_given_up = ctx.ledger.read(|state| ctx.events.pruned.give_up(state, found, unchecked, now));
+    let is_given_up = ctx.ledger.read(|state| ctx.sightings.pruned_logs.give_up(state, found, unchecked, now));
     if is_given_up {
-        ctx.counters.add(Counter::EventDropped, "pruned-logs");
+        ctx.counters().add(Counter::EventDropped, "pruned-logs");
         tracing::warn!(first, last, "blocks with pruned logs given up: their unanswered questions must be asked again");
     }
     Ok(is_given_up)
@@ -193,7 +193,7 @@ async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) ->
     if !is_lost {
         return Some(Finding::Missed(why));
     }
-    ctx.counters.add(Counter::Question, "deadline");
+    ctx.counters().add(Counter::Question, "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
     None
 }
@@ -278,7 +278,7 @@ impl Advancer {
         }
         let has_more = advance(queue).await;
         self.idle_at = matches!(has_more, Ok(false)).then_some(head);
-        self.failures.record(&ctx.counters, ctx.now(), &has_more);
+        self.failures.record(ctx.counters(), ctx.now(), &has_more);
         match has_more {
             Ok(true) => ctx.timeouts.tick,
             _ if ctx.ledger.read(has_many_marks) => ctx.timeouts.audit_interval(),

@@ -96,7 +96,7 @@ fn plan(queue: &Queue, creator: &TaskCreator, local: &mut LocalState) -> Plan {
             failure: &|task: &Task| Some((own_failure(ctx, task)?, ctx.age(task.id()))),
         };
         let plan = next(state, &view, local);
-        *ctx.final_answers.ends.lock() = local.unconfirmed.final_ends(view.reported_ends);
+        *ctx.sightings.final_ends.lock() = local.unconfirmed.final_ends(view.reported_ends);
         plan
     })
 }

@@ -6,6 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::triggers::plan_event;
+use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_ledger::queue::{Closing, DEFAULT_DEADLINE_MS, Intake, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::logic::{self, Blame, TriggerPlan};
@@ -15,11 +18,8 @@ use futures::{StreamExt, stream};
 use super::next::{Action, View};
 use super::state::Report;
 use super::{MAX_CONCURRENT_CHECKS, Queue};
-use crate::chain::confirmed::final_number;
 use crate::context::AvsContext;
-use crate::context::finality::FinalEnds;
-use crate::logic::catch_panic;
-use crate::logic::triggers::plan_event;
+use crate::context::sightings::FinalEnds;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
 

@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_engine_diagnosis::counters::{ANSWER_LOST, Counter};
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::triggers::plan_event;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::{QuestionId, QueueChange};
 use eigenshift_ledger::state::TaskId;
@@ -19,9 +23,7 @@ use super::state::{Proposal, Report, Routine, Start};
 use super::sweep::Sweeper;
 use super::{Queue, checks, finality};
 use crate::context::AvsContext;
-use crate::logic::catch_panic;
-use crate::logic::refusals::Refusal;
-use crate::logic::triggers::plan_event;
+use crate::context::refusals::Refusal;
 use crate::peers::approvals;
 use crate::rpc::requests::RequestCode;
 use crate::tasks::certificates::proofs::certificates;
@@ -30,8 +32,6 @@ use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{ALREADY_ANSWERED, block_time, find_event};
 use crate::tasks::validate::complaints::complain;
-use crate::telemetry::counters::{ANSWER_LOST, Counter};
-use crate::telemetry::failures::Failures;
 
 /// Delay of all attempts while the cluster can answer no question.
 const BLOCKED_DELAY: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ impl Jobs {
                 return Box::pin(complain(ctx, ComplaintKind::Receipt, Some(task), why)).await;
             }
             Action::ReportLoss(id) => {
-                ctx.counters.add(Counter::Question, ANSWER_LOST);
+                ctx.counters().add(Counter::Question, ANSWER_LOST);
                 return tracing::warn!(question = %id, tx = %id.tx, "question given up: the finalized chain lacks its answer");
             }
             Action::Accuse(evidence) => return drop(queue.health.report(evidence)),
@@ -130,7 +130,7 @@ impl Jobs {
             Err(error) if error.is(RequestCode::NotApproved) => Proposal::NotApproved,
             Err(_) => Proposal::Failed,
         };
-        self.update_failures.lock().await.record(&ctx.counters, ctx.now(), &result.map_err(StepError::Cluster));
+        self.update_failures.lock().await.record(ctx.counters(), ctx.now(), &result.map_err(StepError::Cluster));
         outcome
     }
 
@@ -143,7 +143,7 @@ impl Jobs {
             Subject::Event(id) => checks::reason(ctx, &id).await,
             _ => checks::trigger_reason(&self.queue, task?, is_starting).await,
         };
-        self.closing_failures.lock().await.record(&ctx.counters, ctx.now(), &closing);
+        self.closing_failures.lock().await.record(ctx.counters(), ctx.now(), &closing);
         let why = closing.ok().flatten();
         let Subject::Event(id) = subject else { return Some(QueueChange::CloseRetry { task: task?, why: why? }) };
         if why.is_none() && failure.is_none() {
@@ -170,7 +170,7 @@ impl Jobs {
         };
         match started {
             Ok(start) => {
-                ctx.counters.add(Counter::Attempt, "repeated");
+                ctx.counters().add(Counter::Attempt, "repeated");
                 start
             }
             Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => Start::Blocked(ctx.timeouts.tick),
@@ -188,9 +188,9 @@ impl Jobs {
         let ctx = &self.queue.ctx;
         let bundle = task.spec.bundle_digest;
         let started = self.creator.next_attempt(&task.trigger, task.spec.reference_block).await;
-        TriggerError::record(started.as_ref().err(), &ctx.findings, &task.trigger, bundle);
+        TriggerError::record(started.as_ref().err(), &ctx.diagnosis.findings, &task.trigger, bundle);
         let Err(error) = started else { return Ok(Start::Started) };
-        let is_barred = task.certificates.is_empty() && ctx.ledger.read(|state| ctx.versions.is_barred(state, bundle));
+        let is_barred = task.certificates.is_empty() && ctx.ledger.read(|state| ctx.is_barred(state, bundle));
         let is_waiting = matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing);
         if is_waiting || is_barred || !may_keep_terms {
             return Err(error);
@@ -204,7 +204,7 @@ impl Jobs {
         let trigger = id.trigger(ctx.service.chain_id);
         // Each member keeps the delays of its own responses and observations. The leader keeps those of `on-trigger`.
         if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now())
-            && ctx.findings.call_cause(&trigger).is_none()
+            && ctx.diagnosis.findings.call_cause(&trigger).is_none()
         {
             return Err(TriggerError::Plugin(CallError::RetryAfter(delay)));
         }
@@ -229,7 +229,7 @@ async fn end_if_stalled(ctx: &AvsContext, id: TaskId) {
     }
     let command = ctx.ledger.read(|state| Command::ending(state, id, Outcome::Expired, None));
     match approvals::propose_task_end(ctx, command).await {
-        Ok(()) => ctx.counters.add(Counter::Attempt, "ended-early"),
+        Ok(()) => ctx.counters().add(Counter::Attempt, "ended-early"),
         Err(error) => tracing::debug!(task = task.spec.index, "a stalled attempt has not ended yet: {error}"),
     }
 }

@@ -37,8 +37,8 @@ use eigenshift_ledger::{Command, TriggerId};
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 
 use crate::context::AvsContext;
+use crate::context::refusals::Refusal;
 use crate::health::Health;
-use crate::logic::refusals::Refusal;
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use cursor::CursorProgress;
@@ -116,7 +116,7 @@ impl Queue {
     /// Describes the blocks with pruned logs before which the cursor waits.
     pub fn pruned_logs_warning(&self) -> Option<String> {
         let now = self.ctx.chain.heads().borrow().timestamp;
-        self.ctx.ledger.read(|state| self.ctx.events.pruned.warning(state, now))
+        self.ctx.ledger.read(|state| self.ctx.sightings.pruned_logs.warning(state, now))
     }
 
     /// Collects the voters' approvals for changes that this node has checked, and proposes the changes. Only a move of the

@@ -12,7 +12,7 @@ use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{CollectTree, TaskIndex};
 
 use super::next::View;
-use crate::logic::refusals::Refusal;
+use crate::context::refusals::Refusal;
 
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest backoff during a question's first hour. While any question waits, one is retried this often.

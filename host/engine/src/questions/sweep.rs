@@ -9,6 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::source::search::header;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_reads::event_log::{MergedPager, probe};
+use eigenshift_engine_reads::feed::{Event, Feed};
 use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, QueueChange, short_reason};
@@ -16,18 +20,14 @@ use eigenshift_ledger::queue::{Intake, Position, QuestionId, QueueChange, short_
 use super::Queue;
 use super::cursor::{StopReason, check_page, skip_overdue};
 use super::state::Report;
-use crate::chain::event_log::{MergedPager, probe};
-use crate::chain::feed::{Event, Feed};
-use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
+use crate::context::pruned::Gap;
 use crate::health::deadline::Deadline;
 use crate::health::rules::{Evidence, Verdict, Work};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::feeds::feeds;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 
 /// The floor moves this many times per deadline, and at most once per [`MIN_FLOOR_STEP_SECONDS`].
 const FLOOR_STEPS: u64 = 8;
@@ -67,7 +67,7 @@ pub(super) struct SweepProgress {
 impl SweepProgress {
     fn restart(&mut self, ctx: &AvsContext, sweep: Sweep) {
         *self = Self { activations: sweep.activations, ..Self::default() };
-        *ctx.events.pruned.in_sweep.lock() = None;
+        *ctx.sightings.pruned_logs.in_sweep.lock() = None;
     }
 
     fn verified(&self) -> Option<Position> {
@@ -83,7 +83,7 @@ impl SweepProgress {
         if let Some(last) = self.last_pruned.take_if(|last| *last < first.block)
             && last >= sweep.next.block
         {
-            ctx.counters.add(Counter::EventDropped, "pruned-logs");
+            ctx.counters().add(Counter::EventDropped, "pruned-logs");
             tracing::warn!(last, "blocks with pruned logs not swept: their unanswered questions must be asked again");
         }
         self.position = self.position.max(first);
@@ -94,7 +94,7 @@ impl SweepProgress {
         let page = self.pager.read(&*ctx.chain, &feeds, self.position, target.block, true).await?;
         if let Some(last) = page.last_pruned {
             let gap = Gap::read(&*ctx.chain, first.block, last).await?;
-            *ctx.events.pruned.in_sweep.lock() = Some(gap);
+            *ctx.sightings.pruned_logs.in_sweep.lock() = Some(gap);
             self.last_pruned = self.last_pruned.max(Some(last));
         }
         let confirmed = polled_confirmed_number(ctx).await?.ok_or(StepError::UnknownFinalBlock)?;
@@ -216,13 +216,13 @@ impl Sweeper {
     pub async fn run(&mut self) -> Duration {
         let ctx = Arc::clone(&self.queue.ctx);
         let has_more = Box::pin(self.step()).await;
-        self.sweep_failures.record(&ctx.counters, ctx.now(), &has_more);
+        self.sweep_failures.record(ctx.counters(), ctx.now(), &has_more);
         if ctx.leads() {
             if !matches!(has_more, Ok(true)) {
                 Box::pin(self.open_ahead()).await;
             }
             let moved = Box::pin(self.move_floor()).await;
-            self.floor_failures.record(&ctx.counters, ctx.now(), &moved);
+            self.floor_failures.record(ctx.counters(), ctx.now(), &moved);
         }
         let Ok(has_more) = has_more else { return self.backoff.next_delay() };
         self.backoff.reset();

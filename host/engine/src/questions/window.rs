@@ -4,11 +4,11 @@
 //! blocks.
 
 use eigenshift_chain::Error;
+use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::event_log::OVERLAP;
 use eigenshift_ledger::queue::Position;
 use eigenshift_ledger::{State, TriggerId};
 
-use crate::chain::confirmed::final_number;
-use crate::chain::event_log::OVERLAP;
 use crate::context::AvsContext;
 
 /// The earliest chain position that may hold an event without a task.

@@ -1,6 +1,6 @@
 //! Turns a task of the ledger into a [`TaskResult`].
 //!
-//! The ledger may be forged, so this node hands out only certificates that its [authority](crate::authority) has verified.
+//! The ledger may be forged, so this node hands out only certificates that its [authority](eigenshift_engine_authority) has verified.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::Callbacks;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
@@ -16,16 +19,13 @@ use tokio::sync::Semaphore;
 
 use super::early::{ReplyWhen, early_result};
 use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
-use crate::authority::refusal::NoResponse;
 use crate::context::AvsContext;
-use crate::logic::Callbacks;
 use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::certificates::proofs::proof;
 use crate::tasks::submit::submission::is_complete;
 use crate::tasks::validate::view::ClusterView;
-use crate::telemetry::counters::Counter;
 
 /// Number of tasks whose proofs are cached. Equals the default retention.
 const MAX_CACHED_TASKS: usize = 1024;
@@ -210,7 +210,7 @@ impl ResultReader {
             reference_block: spec.reference_block,
             reference_time: spec.reference_time,
             table_time: spec.table_time,
-            registry: ctx.registry,
+            registry: ctx.authority.registry(),
             scheme: ctx.authority.scheme(),
             quorums: spec.quorums.numbers.clone(),
             certificates: Vec::new(),
@@ -288,7 +288,7 @@ impl ResultReader {
             Err(_) => INVALID_LIFETIME,
         };
         if needs_proofs {
-            ctx.counters.add(Counter::Proof, verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
+            ctx.counters().add(Counter::Proof, verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
         }
         *known = Some((verdict.clone(), ctx.now().saturating_add(lifetime)));
         verdict

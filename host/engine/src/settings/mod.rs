@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::control::OperatorControl;
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Member, Settings, State, majority};
@@ -30,14 +31,18 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-pub use crate::authority::contract::ContractTerms;
-pub use crate::authority::pins::TermsError;
-pub use crate::authority::terms::Terms;
-use crate::chain::operator_sets::{Scope, missing_stake};
+use crate::context::claims::scope_of;
+
+pub use eigenshift_engine_authority::contract::ContractTerms;
+pub use eigenshift_engine_authority::pins::TermsError;
+pub use eigenshift_engine_authority::terms::Terms;
+use eigenshift_engine_reads::operator_sets::{Scope, missing_stake};
+
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;
 use eigenshift_env::json_file::JsonFile;
 
+pub use crate::context::claims::terms_of;
 use crate::peers::sample::sample;
 use crate::peers::{self, approvals, messages};
 use crate::status::ProposedSettings;
@@ -88,6 +93,7 @@ struct BallotState {
 /// Tracks the members' approvals of settings changes.
 pub(crate) struct Ballot {
     ctx: Arc<AvsContext>,
+    operator: OperatorControl,
     file: tokio::sync::Mutex<JsonFile>,
     cooldown: Duration,
     /// Never read the ledger while holding this lock.
@@ -116,14 +122,14 @@ fn required_raise(state: &State) -> Option<Proposal> {
 }
 
 impl Ballot {
-    pub async fn open(ctx: Arc<AvsContext>, file: JsonFile, cooldown: Duration) -> Self {
+    pub async fn open(ctx: Arc<AvsContext>, operator: OperatorControl, file: JsonFile, cooldown: Duration) -> Self {
         let cluster = ctx.identity.cluster;
         let own = file.read::<PersistedState>().await.filter(|own| own.cluster == cluster);
         let known = BallotState {
             own: own.unwrap_or(PersistedState { cluster, ..PersistedState::default() }),
             ..BallotState::default()
         };
-        Self { ctx, file: file.into(), cooldown, known: known.into(), updated: Notify::new() }
+        Self { ctx, operator, file: file.into(), cooldown, known: known.into(), updated: Notify::new() }
     }
 
     async fn store(&self, change: impl FnOnce(&mut PersistedState) + Send) -> Result<(), SettingsError> {
@@ -249,9 +255,9 @@ impl Ballot {
             let Some(proposal) = &approval.approves else { continue };
             let Ok(now) = proposal.check(state) else { continue };
             // The differences alone would hide weaker terms that the ledger has already.
-            let pins = &self.ctx.authority.pins;
-            let mut weakenings = pins.weakenings(&Terms::from(&proposal.settings));
-            weakenings.retain(|_| !pins.disputes(&now.into()).is_empty());
+            let pins = self.ctx.authority.pins();
+            let mut weakenings = pins.weakenings(&terms_of(&proposal.settings));
+            weakenings.retain(|_| !pins.disputes(&terms_of(now)).is_empty());
             let weakenings =
                 weakenings.into_iter().map(|change| format!("weaker than this operator's terms: {change}"));
             let proposed = all.entry(proposal.digest()).or_insert_with_key(|digest| ProposedSettings {
@@ -274,17 +280,18 @@ impl Ballot {
     /// Approves a proposal on behalf of this node's operator, replacing any earlier approval.
     pub async fn propose(&self, proposal: Proposal) -> Result<B256, SettingsError> {
         // The operator has changed some keys, and copied the others from the ledger. Those must not gain its consent.
-        let is_consent = !self.ctx.authority.pins.was_disputed();
+        let is_consent = !self.ctx.authority.pins().was_disputed();
         self.support(proposal, is_consent).await
     }
 
     async fn support(&self, proposal: Proposal, is_consent: bool) -> Result<B256, SettingsError> {
-        let AvsContext { ledger, operator_sets, .. } = &*self.ctx;
+        let AvsContext { ledger, reads, .. } = &*self.ctx;
         let next = &proposal.settings;
         let digest = proposal.digest();
         if ledger.read(|state| proposal.check(state).map(|now| now.quorums != next.quorums))? {
-            let set = operator_sets
-                .newest(&Scope::of(next))
+            let set = reads
+                .operator_sets
+                .newest(&scope_of(next))
                 .await
                 .map_err(|error| SettingsError::NotNow(error.to_string()))?;
             let missing =
@@ -298,7 +305,7 @@ impl Ballot {
                 return Err(SettingsError::TooLittleStake(missing));
             }
         }
-        self.ctx.authority.pins.consent_to(is_consent.then(|| next.into())).await?;
+        self.operator.consent_to(is_consent.then(|| terms_of(next))).await?;
         self.store(|own| own.approves = Some(proposal)).await?;
         self.known.lock().upgrade_blocker = None;
         self.updated.notify_one();
@@ -316,12 +323,12 @@ impl Ballot {
 
     /// Approves another member's proposal, or consents to terms that the cluster has adopted.
     pub async fn approve(&self, digest: B256) -> Result<(), SettingsError> {
-        if terms::accept(&self.ctx, digest).await? {
+        if terms::accept(&self.ctx, &self.operator, digest).await? {
             return Ok(());
         }
         self.survey().await;
         if let Some(active) = self.active().filter(|active| active.was(digest)) {
-            return Ok(self.ctx.authority.pins.accept(&Terms::from(&active.settings), None).await?);
+            return Ok(self.operator.accept(&terms_of(&active.settings), None).await?);
         }
         let proposal = self.find(|proposal| proposal.digest() == digest).ok_or(SettingsError::Unknown(digest))?;
         self.support(proposal, true).await.map(drop)
@@ -335,7 +342,7 @@ impl Ballot {
             own.declined = next;
         };
         self.store(decline).await?;
-        self.ctx.authority.pins.consent_to(None).await?;
+        self.operator.consent_to(None).await?;
         self.survey().await;
         Ok(())
     }
@@ -427,7 +434,7 @@ impl Ballot {
         let support_by_member = replied
             .map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version)))
             .collect_tree();
-        let set = self.ctx.operator_sets.newest(&Scope::of(&upgrade.settings)).await?;
+        let set = self.ctx.reads.operator_sets.newest(&scope_of(&upgrade.settings)).await?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &support_by_member)) {
             return Err(why);
         }

@@ -5,15 +5,14 @@
 
 use std::collections::BTreeMap;
 
+pub use crate::peers::bodies::Proposal;
+use crate::rpc::requests::OLD_LEDGER;
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_ledger::publishers::threshold_problem;
 use eigenshift_ledger::queue::MAX_DEADLINE_MS;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_types::{B256, NodeId, OperatorSet, frame, keccak256};
-
-use crate::chain::operator_sets::missing_stake;
-pub use crate::peers::bodies::Proposal;
-use crate::rpc::requests::OLD_LEDGER;
 
 /// How far a threshold may fall in one change, in percentage points.
 const MAX_THRESHOLD_DROP: u8 = 10;

@@ -1,16 +1,17 @@
-//! Offers the ledger's settings and releases to the [authority](crate::authority), and asks the operator where that needs its consent.
+//! Offers the ledger's settings and releases to the authority, and asks the operator where that needs its consent.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::contract::REREAD_INTERVAL;
+use eigenshift_engine_authority::control::OperatorControl;
+use eigenshift_engine_authority::pins::TermsError;
+use eigenshift_engine_authority::terms::Terms;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Publication;
 use eigenshift_types::{B256, frame, keccak256};
 
 use super::SettingsError;
-use crate::authority::contract::REREAD_INTERVAL;
-use crate::authority::pins::TermsError;
-use crate::authority::terms::Terms;
 use crate::context::AvsContext;
 use crate::status::TermsStatus;
 
@@ -65,7 +66,7 @@ pub(crate) async fn follow_ledger(ctx: Arc<AvsContext>) {
 
 /// Runs until the AVS stops.
 pub(crate) async fn follow_contract(ctx: Arc<AvsContext>) {
-    let contract = &ctx.authority.pins.contract;
+    let contract = &ctx.authority.pins().contract;
     loop {
         let before = contract.latest();
         let read = contract.refresh(READ_RETRY_INTERVAL).await;
@@ -91,7 +92,7 @@ impl Dispute {
         let active = ctx.ledger.read(|state| state.bundle);
         let publication = || ctx.ledger.read(|state| state.publication(active).cloned());
         let barred = match authority.is_barred(active, publication) {
-            Ok(is_barred) => Some(active).filter(|_| is_barred && ctx.versions.get(active).is_some()),
+            Ok(is_barred) => Some(active).filter(|_| is_barred && ctx.versions().get(active).is_some()),
             Err(error) => {
                 let text = format!(
                     "{}: this operator's record of terms is corrupt, so it signs nothing. The cluster has {}",
@@ -101,7 +102,7 @@ impl Dispute {
                 return Some(Self { terms: claims.terms, barred: None, text });
             }
         };
-        let mut changes = authority.pins.disputes(&claims.terms);
+        let mut changes = authority.pins().disputes(&claims.terms);
         changes
             .extend(barred.map(|bundle| {
                 format!("plugin version {bundle}, which a version with `rollback = false` has replaced")
@@ -121,7 +122,7 @@ impl Dispute {
 
 /// Do not call this inside a ledger read.
 pub(crate) fn status(ctx: &AvsContext) -> TermsStatus {
-    let pins = &ctx.authority.pins;
+    let pins = ctx.authority.pins();
     let record = pins.record();
     let contract = pins.contract.latest();
     let dispute = Dispute::of(ctx);
@@ -140,7 +141,7 @@ pub(crate) fn status(ctx: &AvsContext) -> TermsStatus {
 }
 
 /// Accepts what the cluster runs now, if `digest` names that. Returns whether it does.
-pub(super) async fn accept(ctx: &AvsContext, digest: B256) -> Result<bool, TermsError> {
+pub(super) async fn accept(ctx: &AvsContext, operator: &OperatorControl, digest: B256) -> Result<bool, TermsError> {
     let Some(dispute) = Dispute::of(ctx).filter(|dispute| dispute.digest() == digest) else { return Ok(false) };
-    ctx.authority.pins.accept(&dispute.terms, dispute.barred).await.map(|()| true)
+    operator.accept(&dispute.terms, dispute.barred).await.map(|()| true)
 }

@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use alloy_sol_types::SolCall;
 use eigenshift_chain::Error;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::findings::printable;
+use eigenshift_engine_logic::shared_map::{MapError, Store};
+use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_state::{Checkpoint, MAX_BYTES, Map, sharedStateCall};
 use eigenshift_types::{B256, BlockRef, NodeId, keccak256};
 use futures::future::join_all;
 
 use super::{MapKeeper, View};
-use crate::chain::confirmed::final_number;
-use crate::diagnosis::findings::printable;
-use crate::logic::shared_map::{MapError, Store};
+use crate::peers::ask_within;
 use crate::peers::bodies::PartRequest;
 use crate::peers::download::download;
 use crate::peers::messages::{PING_TIMEOUT, StatePart};
-use crate::peers::{ask_within, sample::sample};
+use crate::peers::sample::sample;
 use crate::status::StateStatus;
-use crate::telemetry::counters::Counter;
 
 /// How often the checkpoint is read while the cluster has no tasks, which are what moves it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -130,17 +131,17 @@ impl MapKeeper {
         for node in members {
             let parts = download::<StatePart>(&ctx.group, node, root, MAX_BYTES, ctx.timeouts.request);
             let Some(Ok(file)) = ctx.env.timeout(DOWNLOAD_TIMEOUT, parts).await else {
-                ctx.counters.add(Counter::StateFetch, "failed");
+                ctx.counters().add(Counter::StateFetch, "failed");
                 continue;
             };
             match store.verify(file, root).await? {
                 Ok(map) => {
-                    ctx.counters.add(Counter::StateFetch, "fetched");
+                    ctx.counters().add(Counter::StateFetch, "fetched");
                     tracing::info!(%root, from = %node, keys = map.key_count(), "shared map downloaded");
                     return Ok(Some(Arc::new(map)));
                 }
                 Err(error) => {
-                    ctx.counters.add(Counter::StateFetch, "invalid");
+                    ctx.counters().add(Counter::StateFetch, "invalid");
                     tracing::warn!(%root, "node {node} has sent a false shared map: {error}");
                 }
             }

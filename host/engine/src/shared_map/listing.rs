@@ -3,11 +3,11 @@
 //! A cursor is an offset in the version's file, which is the same on all members. A page therefore costs one bounded read, and the
 //! node remembers nothing about its readers.
 
+use eigenshift_engine_logic::shared_map::part_of;
 use eigenshift_state::{FIRST_ENTRY, MAX_KEY_BYTES, MAX_VALUE_BYTES, read_entries};
 use eigenshift_types::{B256, Bytes};
 
 use super::{MapKeeper, ProofError};
-use crate::logic::shared_map::part_of;
 use crate::status::{StateEntry, StatePage};
 
 /// The part of the file that one page covers at most. It holds several of the largest entries.

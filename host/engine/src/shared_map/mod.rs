@@ -10,14 +10,14 @@ mod listing;
 use std::sync::Arc;
 
 use eigenshift_consensus::Refusal;
+use eigenshift_engine_logic::payloads::decode_state;
+use eigenshift_engine_logic::shared_map::Store;
+use eigenshift_engine_logic::versions::PART_BYTES;
 use eigenshift_state::Map;
 use eigenshift_types::{Address, B256, Bytes};
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
-use crate::logic::payloads::decode_state;
-use crate::logic::shared_map::Store;
-use crate::logic::versions::PART_BYTES;
 use crate::peers::bodies::{Part, PartRequest};
 use crate::rpc::requests::RequestCode;
 use crate::status::{StateProof, StateStatus};
@@ -92,7 +92,7 @@ impl MapKeeper {
     /// The store, and the limit on the map's size. Any loaded version will do: a node keeps its copy while it waits for an
     /// approval, and fetches one before a first version with state becomes active.
     fn store(&self) -> Option<(Arc<Store>, u64)> {
-        let versions = &self.ctx.versions;
+        let versions = self.ctx.versions();
         let loaded = versions.digests().into_iter().filter_map(|digest| versions.get(digest));
         let mut all = self.ctx.active_logic().into_iter().chain(loaded);
         all.find_map(|logic| logic.shared_state().map(|map| (Arc::clone(&map.store), map.settings.bytes)))

@@ -1,5 +1,6 @@
 //! The open and the recently closed questions, as operators see them.
 
+use eigenshift_engine_diagnosis::causes::{Diagnosis, DiagnosisGroup, Headline};
 use eigenshift_ledger::queue::Closing;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
@@ -7,7 +8,6 @@ use eigenshift_types::{B256, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use super::stakes::NeededOperator;
-use crate::diagnosis::causes::{Diagnosis, DiagnosisGroup, Headline};
 
 /// A question that has a task, or is waiting for a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_engine_diagnosis::rules::can_certify;
 use eigenshift_ledger::{Member, State, Task};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use eigenshift_types::{Address, B256, CollectTree, Quorums};
 use serde::{Deserialize, Serialize};
-
-use crate::diagnosis::rules::can_certify;
 
 /// A member whose stake counts for questions, slots or requests that have no certified result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,9 @@
 //! What this operator has accepted, and what the contract requires.
 
+use eigenshift_engine_authority::contract::ContractTerms;
+use eigenshift_engine_authority::terms::Terms;
 use eigenshift_types::B256;
 use serde::{Deserialize, Serialize};
-
-use crate::authority::contract::ContractTerms;
-use crate::authority::terms::Terms;
 
 /// The terms under which a node signs. The cluster's settings can tighten them, but not weaken them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,16 +4,16 @@
 //! kind: it is recorded in the ledger as the task's outcome.
 
 use eigenshift_chain::Error as ChainError;
+use eigenshift_engine_authority::guard::GuardError;
+use eigenshift_engine_diagnosis::failures::Failure;
+use eigenshift_engine_outbox::IntentError;
 use eigenshift_env::threads::PoolClosed;
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{CallError, ProcessError, TransactionError};
 use tokio::task::JoinError;
 
-use crate::outbox::IntentError;
 use crate::rpc::requests::{Dependency, RequestError};
-use crate::signing::guard::GuardError;
-use crate::telemetry::failures::Failure;
 
 /// Why this node could not complete a step that needs its RPC endpoint, its plugin or the cluster.
 #[derive(Debug, thiserror::Error)]

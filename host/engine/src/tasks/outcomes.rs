@@ -1,19 +1,19 @@
 //! Logs and counts how each task ended and how long its steps took, so that an operator can reconstruct what happened.
 
+use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::counters::{Counter, Counters, outcome_name};
+use eigenshift_engine_diagnosis::findings::EndedAttempt;
+use eigenshift_engine_diagnosis::history::Sample;
+use eigenshift_engine_diagnosis::times::Times;
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::EndedAttempt;
 use crate::health::outvoted::Outvoted;
 use crate::status::Signers;
 use crate::tasks::submit::is_disposable;
-use crate::telemetry::answers::Answers;
-use crate::telemetry::counters::{Counter, Counters, outcome_name};
-use crate::telemetry::history::Sample;
-use crate::telemetry::times::Times;
 
 /// So many off-chain results at once share one log line.
 const MIN_SUMMARIZED_TASKS: usize = 8;
@@ -103,7 +103,7 @@ fn is_delayed(ctx: &AvsContext, state: &State, task: &Task) -> bool {
         && task.certificates.is_empty()
         && state.deadline_ms().is_some()
         && waiting(state, task).is_some()
-        && ctx.findings.call_cause(&task.trigger) == Some(Cause::Delayed)
+        && ctx.diagnosis.findings.call_cause(&task.trigger) == Some(Cause::Delayed)
 }
 
 /// Adds an attempt that has ended to its question's story, and to the history.
@@ -119,13 +119,13 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
         is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
         cause: None,
     };
-    ctx.findings.attempt_ended(&task.trigger, attempt);
+    ctx.diagnosis.findings.attempt_ended(&task.trigger, attempt);
     let is_answered = matches!(outcome, Outcome::Finalized { .. } | Outcome::Done) || outcome.is_answered_elsewhere();
     let latency_ms = times.of(task.spec.index, ctx.now()).and_then(|times| times.ended_ms).filter(|_| is_answered);
     if is_answered {
         sample.latencies_ms.push(latency_ms);
     } else if is_delayed(ctx, state, task) {
-        ctx.counters.add(Counter::Task, "delayed");
+        ctx.counters().add(Counter::Task, "delayed");
     } else {
         sample.failures += 1;
         // A closing says whether it is a loss.
@@ -133,7 +133,7 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
         sample.has_loss |= waiting.is_none() && !has_closing;
     }
     if waiting.is_none() {
-        ctx.findings.question_ended(&task.trigger, latency_ms);
+        ctx.diagnosis.findings.question_ended(&task.trigger, latency_ms);
     }
 }
 
@@ -202,24 +202,24 @@ impl Outcomes {
         if is_summarized {
             tracing::info!(tasks = ?done, "{} results certified", done.len());
         }
-        ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers, is_summarized));
+        ended.iter().rev().for_each(|ended| ended.report(ctx.counters(), answers, is_summarized));
         for loss in losses {
-            ctx.counters.add(Counter::Outvoted, loss.kind());
+            ctx.counters().add(Counter::Outvoted, loss.kind());
             outvoted.warn(loss, &ctx.chain.endpoints(), ctx.now());
         }
         // Anybody can ask an invalid question.
         let mut closings = closed.iter().map(|closed| closed.why).chain(retries.iter().map(|(_, _, why)| *why));
         sample.has_loss |= closings.any(|why| why.leaves_unanswered() && why != Closing::Rejected);
-        ctx.history.record(ctx.env.clock.unix_ms(), &sample);
+        ctx.diagnosis.history.record(ctx.env.clock.unix_ms(), &sample);
         for (trigger, task, why) in retries.into_iter().rev() {
-            ctx.findings.question_ended(&trigger, None);
+            ctx.diagnosis.findings.question_ended(&trigger, None);
             let kind = if trigger.application_key().is_some() { "request" } else { "slot" };
-            ctx.counters.add(Counter::TriggerGivenUp, kind);
+            ctx.counters().add(Counter::TriggerGivenUp, kind);
             tracing::warn!(task, "{kind} given up: {}", why.for_trigger());
         }
         for Closed { id, task, why } in closed.into_iter().rev() {
-            ctx.findings.question_ended(&id.trigger(ctx.service.chain_id), None);
-            ctx.counters.add(Counter::Question, why.name());
+            ctx.diagnosis.findings.question_ended(&id.trigger(ctx.service.chain_id), None);
+            ctx.counters().add(Counter::Question, why.name());
             if why.leaves_unanswered() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use eigenshift_engine_diagnosis::times::Times;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::TaskIndex;
@@ -19,13 +20,13 @@ use crate::tasks::respond::Responder;
 use crate::tasks::submit::Submitter;
 use crate::tasks::verify::Verifier;
 use crate::tasks::workers::Workers;
-use crate::telemetry::times::Times;
 
 pub(crate) struct Runner {
     pub ctx: Arc<AvsContext>,
     pub responder: Arc<Responder>,
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
+    pub plan_sender: Arc<planned::PlanSender>,
     pub times: Arc<Times>,
     /// Counts the open questions, for the history.
     pub count_open: Box<dyn Fn(&eigenshift_ledger::State) -> usize + Send + Sync>,
@@ -63,7 +64,7 @@ impl Runner {
                 now: ctx.now(),
             };
             let Duties { respond, aggregate, submit, follow } =
-                ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.first_seen.lock()));
+                ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.sightings.tasks.lock()));
             aggregate_workers.reconcile(
                 &ctx.env,
                 aggregate,
@@ -71,7 +72,7 @@ impl Runner {
             );
             respond_workers.reconcile(&ctx.env, respond, worker(ctx, responder, respond_span, Responder::respond));
             submit_workers.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
-            plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, planned::follow));
+            plan_workers.reconcile(&ctx.env, follow, worker(ctx, &self.plan_sender, plan_span, planned::follow));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
                 let outvoted = &responder.audit.health.outvoted;

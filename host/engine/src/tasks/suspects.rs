@@ -7,6 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::observed::ObservationRequest;
+use eigenshift_engine_logic::triggers::{self, MAX_EARLY_MS, counts_blocks, plan_event, schedule_of, slot_number};
+use eigenshift_engine_logic::{Callbacks, TaskSource, catch_panic};
 use eigenshift_env::Backoff;
 use eigenshift_env::cache::Cache;
 use eigenshift_ledger::failure::{FailedCall, FailureReport, REPORT_LIFETIME_MS};
@@ -19,16 +23,12 @@ use crate::bundles::failures::{self, Comparison};
 use crate::bundles::{Bundles, MAX_REASON_CHARS};
 use crate::context::AvsContext;
 use crate::context::trial::Suspect;
-use crate::logic::observed::ObservationRequest;
-use crate::logic::triggers::{self, MAX_EARLY_MS, counts_blocks, plan_event, schedule_of, slot_number};
-use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::find_event;
 use crate::tasks::sources::slots::slot_at;
 use crate::tasks::validate::check::check_operator_set;
-use crate::telemetry::counters::Counter;
 
 /// Comparisons back off up to this interval: anybody can ask questions that fail, and a comparison may load a plugin.
 const MAX_COMPARE_INTERVAL: Duration = Duration::from_secs(30);
@@ -147,7 +147,7 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
                 let report = FailureReport { activations, unix_ms: ctx.env.clock.unix_ms(), call, reason };
                 match ctx.ledger.propose(&Command::BundleFailure(Box::new(report))).await {
                     Ok(_) => {
-                        ctx.counters.add(Counter::NoAnswer, "reported");
+                        ctx.counters().add(Counter::NoAnswer, "reported");
                         return is_slow;
                     }
                     Err(error) => tracing::warn!("the plugin's failure was not reported to the cluster: {error}"),
@@ -155,7 +155,7 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
                 kept = is_slow.then_some(Comparison::Regression(why));
             }
             Some(Comparison::AsBefore) => {
-                ctx.counters.add(Counter::NoAnswer, "as-before");
+                ctx.counters().add(Counter::NoAnswer, "as-before");
                 return true;
             }
             Some(Comparison::NoEvidence) if call.is_some() => return false,
@@ -198,7 +198,7 @@ async fn repeat(ctx: &Arc<AvsContext>, call: &FailedCall) -> Option<Comparison> 
         FailedCall::Submit(_) => "submit",
         FailedCall::IsAnswered(_) => "is-answered",
     };
-    let previous = ctx.versions.get(previous)?;
+    let previous = ctx.versions().get(previous)?;
     match succeeds(ctx, previous.as_ref(), call).await {
         Ok(true) => Some(Comparison::Regression(format!("{callback}: {error}"))),
         Err(error) if error.is_transient() => None,

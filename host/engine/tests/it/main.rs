@@ -7,6 +7,4 @@
     reason = "a test fails by panicking"
 )]
 
-mod guard;
-mod releases;
 mod tally;

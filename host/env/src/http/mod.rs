@@ -9,6 +9,7 @@
 mod connector;
 mod pinned;
 pub mod proxy;
+pub mod serve;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Honest operators leave a cluster that still replies.
 
-use eigenshift_engine::settings::Terms;
+use eigenshift_engine::settings::{Terms, terms_of};
 use eigenshift_ledger::Command;
 use eigenshift_ledger::state::first_index;
 use eigenshift_node::{AvsSetup, NodeError, Phase, RecoverRequest, Recovering};
@@ -52,7 +52,7 @@ async fn running_and_removed_nodes_leave_a_cluster_that_still_replies() {
 
     let recovering = recover(&mut cluster, 0, RecoverRequest::default()).await;
     assert_eq!(recovering.epoch, Epoch(1));
-    assert_eq!(recovering.captured.unwrap().terms, Terms::from(&cluster.settings));
+    assert_eq!(recovering.captured.unwrap().terms, terms_of(&cluster.settings));
     let join = RecoverRequest { join: Some(cluster.http_url(0)), ..RecoverRequest::default() };
     for number in [1, 2] {
         recover(&mut cluster, number, join.clone()).await;

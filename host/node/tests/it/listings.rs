@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_api::avss::AvsState;
-use eigenshift_api::{Avss, public, serve};
+use eigenshift_api::{Avss, public};
+use eigenshift_env::http::serve;
 use eigenshift_env::{Clock, Env, Pool};
 use eigenshift_testing::cluster::{Cluster, Plan, within};
 use eigenshift_types::Outcome;

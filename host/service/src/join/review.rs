@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_engine::http::HttpClient;
-use eigenshift_engine::settings::{ContractTerms, Terms};
+use eigenshift_engine::settings::{ContractTerms, Terms, terms_of};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
@@ -111,7 +111,7 @@ pub async fn review(
         cluster.check_new().map_err(|error| JoinError::Flags(format!("the descriptor's [cluster]: {error}")))?;
         let deadline = cluster.deadline();
         let settings = cluster.settings(avs.registry(), avs.curve).ok();
-        review.terms = settings.as_ref().map(Terms::from);
+        review.terms = settings.as_ref().map(terms_of);
         review.warnings.extend(review.terms.as_ref().and_then(|terms| contract.warning(&terms.quorums)));
         let deadline_ms = settings.map(|settings| deadline.millis(&settings));
         let pruned = pruned_states(env, avs, &review.manifest, deadline_ms).await;
@@ -137,7 +137,7 @@ pub async fn review(
         }
     }
     review.warnings = limit_warnings(&review.bundle, Some(avs), Some(&status));
-    review.terms = status.settings.as_ref().map(Terms::from);
+    review.terms = status.settings.as_ref().map(terms_of);
     review.warnings.extend(review.terms.as_ref().and_then(|terms| new_member_warning(terms, &contract)));
     let pruned = pruned_states(env, avs, &review.manifest, status.questions.deadline_ms).await;
     review.warnings.extend(pruned);

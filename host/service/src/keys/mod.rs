@@ -1,14 +1,9 @@
 //! Opens key files, and connects to remote signers. Decrypting a key takes about a second, and blocks.
 
-mod error;
 mod open;
-pub mod password;
 mod signing;
 
-pub use error::KeyError;
+pub use eigenshift_keys::{Content, KeyError, account, bls, keystore_error, parse_plain_secret, password, read};
 pub(crate) use open::open_operator_account;
-pub use open::{
-    Content, account, bls, keystore_error, open_operator_keys, open_retired_keys, open_sender, open_signing_key,
-    parse_plain_secret, read,
-};
+pub use open::{open_operator_keys, open_retired_keys, open_sender, open_signing_key};
 pub use signing::SigningKey;

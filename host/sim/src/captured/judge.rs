@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use eigenshift_chain::Header;
-use eigenshift_engine::settings::Terms;
+use eigenshift_engine::settings::{Terms, terms_of};
 use eigenshift_env::Env;
 use eigenshift_types::{Address, B256, BlockRef};
 use parking_lot::Mutex;
@@ -224,7 +224,7 @@ pub async fn review(cluster: &Cluster, plan: Plan) {
             || pinned.quorums.thresholds.iter().any(|threshold| *threshold < THRESHOLD)
             || depth(pinned.confirmations) < depth(chosen.confirmations)
             || pinned.ledger_version < chosen.ledger_version
-            || pinned.max_reference_lag > Terms::from(chosen).max_reference_lag
+            || pinned.max_reference_lag > terms_of(chosen).max_reference_lag
         {
             fail(TERMS, format_args!("operator {} has pinned {pinned}", operator.number));
         }

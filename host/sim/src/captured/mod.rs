@@ -16,6 +16,7 @@ mod mutations;
 use std::time::Duration;
 
 use eigenshift_bls::Scheme;
+use eigenshift_engine::settings::terms_of;
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::settings::Policy;
@@ -154,7 +155,7 @@ async fn recover(cluster: &Cluster, operator: &Operator, join: Option<String>) -
     let Some(node) = operator.node.lock().clone() else { untested("a survivor runs") };
     // The ledger may have tightened the terms until nothing is signed.
     let pinned = operator.handle().and_then(|avs| avs.status().terms?.pinned);
-    let resets_terms = join.is_none() && pinned != Some((&cluster.settings).into());
+    let resets_terms = join.is_none() && pinned != Some(terms_of(&cluster.settings));
     let request = RecoverRequest { join, ..RecoverRequest::default() };
     let epoch = match node.recover_captured(cluster.avs_setup(operator, &operator.env()), request, resets_terms).await {
         Ok(recovering) => recovering.epoch,

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
 use eigenshift_bls::Curve;
+use eigenshift_engine_diagnosis::answers::{Answer, SignedAnswer};
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::findings::{Fault, NodeReport, Report};
+use eigenshift_engine_logic::observed::{ObservationRequest, SignedObservation};
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, RotationSettings, TrialSettings};
@@ -21,13 +25,9 @@ use strum::VariantArray;
 
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::{Fault, NodeReport, Report};
-use crate::logic::observed::{ObservationRequest, SignedObservation};
-use crate::peers::bodies::Reports;
 use crate::peers::bodies::{
-    Admission, BatchEntry, BatchReply, LockState, ObservationProgress, Part, PartRequest, RelayedBatch, Standing,
-    TaskRequest,
+    Admission, BatchEntry, BatchReply, LockState, ObservationProgress, Part, PartRequest, RelayedBatch, Reports,
+    Standing, TaskRequest,
 };
 use crate::peers::messages;
 use crate::peers::request::{Canonical, Encoding, Request};
@@ -35,7 +35,6 @@ use crate::rpc::requests::RequestCode;
 use crate::settings::{Proposal, SettingsApproval};
 use crate::tasks::aggregate::collect::{Ack, Rejection};
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::telemetry::answers::{Answer, SignedAnswer};
 
 const NODE: NodeId = NodeId(3);
 const TASK: TaskIndex = 7;

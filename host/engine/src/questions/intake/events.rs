@@ -1,5 +1,5 @@
 //! Scans one chain for events and creates their tasks. Runs on the leader. Block numbers are always those of the AVS's chain: the events
-//! of a source chain have a [position](crate::chain::source_events) there.
+//! of a source chain have a [position](eigenshift_engine_reads::source_events) there.
 
 mod groups;
 
@@ -8,15 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::event_log::{OVERLAP, PAGE_EVENTS, Pager, RESCAN, probe};
+use eigenshift_engine_reads::feed::{Event, Feed};
 use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_types::B256;
 use eigenshift_types::logic::{Blame, CallError};
 
-use crate::chain::confirmed::final_number;
-use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager, RESCAN, probe};
-use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::health::{ChainRead, Health};
@@ -32,8 +34,6 @@ use crate::tasks::errors::StepError;
 use crate::tasks::observe::schedule::MAX_GATHERS;
 use crate::tasks::sources::assess::ALREADY_ANSWERED;
 use crate::tasks::sources::feeds::feed_of;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 
 /// Interval at which skipped blocks are requested again.
 const PRUNED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -253,7 +253,7 @@ impl Events {
             if last >= self.cursor {
                 Box::pin(cursor::establish(&self.queue)).await?;
                 self.last_pruned = Some(last);
-                ctx.counters.add(Counter::EventScan, "pruned-logs");
+                ctx.counters().add(Counter::EventScan, "pruned-logs");
                 tracing::warn!(first = from.block, last, "pruned logs skipped: add an endpoint that serves old logs");
             }
             self.repeat_from = last.saturating_add(1);
@@ -262,7 +262,7 @@ impl Events {
         self.repeat_from = self.repeat_from.max(next.saturating_sub(self.pager.overlap(pace)));
         if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
             self.repeat_from = next;
-            ctx.unrepeated_scans.fetch_add(1, Ordering::Relaxed);
+            self.queue.health.activity.note_unrepeated_scan();
         }
         self.ignored.retain(|id| id.position >= from);
         self.cursor = self.cursor.max(next);
@@ -341,9 +341,9 @@ impl Events {
         ctx: &AvsContext,
         scanned: Result<Option<Duration>, StepError>,
     ) -> Option<Duration> {
-        self.failures.record(&ctx.counters, ctx.now(), &scanned);
+        self.failures.record(ctx.counters(), ctx.now(), &scanned);
         scanned.unwrap_or_else(|_| {
-            ctx.counters.add(Counter::EventScan, "failed");
+            ctx.counters().add(Counter::EventScan, "failed");
             Some(self.backoff.next_delay())
         })
     }
@@ -381,7 +381,7 @@ impl Events {
             Some(Ok(Triggered::Ignored { reason })) => {
                 tracing::debug!(%block, "event ignored: {reason}");
                 if reason != ALREADY_ANSWERED {
-                    ctx.counters.add(Counter::EventIgnored, "ignored");
+                    ctx.counters().add(Counter::EventIgnored, "ignored");
                 }
                 self.ignored.insert(id);
                 return NextStep::Done;
@@ -400,7 +400,7 @@ impl Events {
         // those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
         if is_dropped {
-            ctx.counters.add(Counter::EventDropped, error.code());
+            ctx.counters().add(Counter::EventDropped, error.code());
         }
         // Retry a brief failure locally, instead of deferring the question with a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);

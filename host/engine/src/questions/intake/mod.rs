@@ -14,6 +14,7 @@ mod timers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::Timer;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_types::logic::CallError;
@@ -21,7 +22,6 @@ use tokio::sync::watch;
 
 use crate::context::AvsContext;
 use crate::health::{ChainRead, Health};
-use crate::logic::Timer;
 use crate::questions::Queue;
 use crate::questions::backlog::Backlog;
 use crate::questions::intake::concurrent::ConcurrentCreator;

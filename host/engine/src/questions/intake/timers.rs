@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::triggers::{MAX_EARLY_MS, counts_blocks, name_of, slot_number};
+use eigenshift_engine_logic::{Schedule, Timer};
 use eigenshift_env::Backoff;
 use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
 use eigenshift_ledger::{Command, State, TriggerId};
@@ -12,14 +15,11 @@ use eigenshift_types::logic::CallError;
 
 use crate::context::{AvsContext, Timeouts};
 use crate::health::Health;
-use crate::logic::triggers::{MAX_EARLY_MS, counts_blocks, name_of, slot_number};
-use crate::logic::{Schedule, Timer};
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::questions::intake::retry_delay;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
 use crate::tasks::sources::slots::{CLOCK_CHECK_INTERVAL, Progress, Slot, newest_slot, slot_at};
-use crate::telemetry::counters::Counter;
 
 /// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
 /// leader uses a slot that early.
@@ -51,7 +51,7 @@ fn may_free(state: &State, slot: &TriggerId) -> bool {
 }
 
 async fn free_slots_after(ctx: &AvsContext, after: u64) {
-    ctx.counters.add(Counter::Timer, "used-early");
+    ctx.counters().add(Counter::Timer, "used-early");
     tracing::warn!("a former leader used timer slots before their start time; the timers will still fire");
     if let Err(error) = ctx.ledger.propose(&Command::FreeTimers { after }).await {
         tracing::debug!("timer slots not released yet: {error}");
@@ -251,7 +251,7 @@ impl Timers {
         self.is_gathering |= created.is_none();
         let Some(created) = created else { return next.min(RESULT_POLL_INTERVAL) };
         if let Err(error) = created {
-            ctx.counters.add(Counter::Timer, error.code());
+            ctx.counters().add(Counter::Timer, error.code());
             if matches!(error, TriggerError::NoRoom(_)) {
                 self.is_waiting_for_capacity = true;
                 return ctx.timeouts.tick;

@@ -4,7 +4,7 @@ use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{B256, Outcome};
 
 use super::*;
-use crate::context::finality::FinalEnds;
+use crate::context::sightings::FinalEnds;
 use crate::questions::finality::Finality;
 use crate::questions::state::{Proposal, Report, Start};
 

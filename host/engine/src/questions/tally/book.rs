@@ -5,11 +5,10 @@ use std::ops::RangeInclusive;
 
 use alloy_sol_types::SolEvent;
 use eigenshift_chain::avs_base::{Answered, Asked};
+use eigenshift_engine_diagnosis::tally::{MissCause, TallyStatus};
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::EventLog;
 use serde::{Deserialize, Serialize};
-
-use crate::diagnosis::tally::{MissCause, TallyStatus};
 
 /// Later questions count as open, and get their entries when half of these are gone.
 const MAX_ENTRIES: usize = 65_536;

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_sol_types::SolEvent;
 use eigenshift_chain::avs_base::Asked;
+use eigenshift_engine_diagnosis::counters::{Counter, EXPIRED};
+use eigenshift_engine_diagnosis::tally::{MissCause, MissedQuestions};
+use eigenshift_engine_reads::feed::{Event, Feed};
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{Address, BlockRef, Bytes, EventLog, Outcome};
 
 use super::book::Entry;
 use super::reader::Reader;
-use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
-use crate::diagnosis::tally::{MissCause, MissedQuestions};
 use crate::questions::Queue;
 use crate::questions::state::Report;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess_or_refuse, find_event};
 use crate::tasks::sources::feeds::feeds;
-use crate::telemetry::counters::{Counter, EXPIRED};
 
 /// Questions about which one round asks the plugin.
 const MAX_ASSESSMENTS: usize = 1024;
@@ -125,7 +125,7 @@ pub(super) async fn report_expired(ctx: &AvsContext, contract: Address, expired:
     let is_wanted = |id: &Option<QuestionId>| !id.is_some_and(|id| is_unsubscribed(&feeds, &stand_in(contract, id)));
     let indexes: Vec<u32> = expired.iter().filter(|(_, id)| is_wanted(id)).map(|(index, _)| *index).collect();
     if !indexes.is_empty() {
-        indexes.iter().for_each(|_| ctx.counters.add(Counter::Question, EXPIRED));
+        indexes.iter().for_each(|_| ctx.counters().add(Counter::Question, EXPIRED));
         let names = MissedQuestions::new(MissCause::Unknown, &indexes).names();
         tracing::warn!(
             "these questions of {contract} have expired without an answer, and must be asked again: {names}"

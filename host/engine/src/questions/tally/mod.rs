@@ -20,6 +20,10 @@ use std::time::Duration;
 use alloy_sol_types::SolCall;
 use eigenshift_chain::avs_base::answerCall;
 use eigenshift_chain::{Chain, Error};
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_diagnosis::tally::TallyStatus;
+use eigenshift_engine_reads::event_log::OVERLAP;
 use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Position;
@@ -29,12 +33,8 @@ use tokio::sync::{Notify, watch};
 
 use super::Queue;
 use super::cursor::has_many_marks;
-use crate::chain::event_log::OVERLAP;
 use crate::context::AvsContext;
-use crate::diagnosis::tally::TallyStatus;
 use crate::tasks::errors::StepError;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 use book::Checkpoint;
 use reader::{Reader, Search};
 
@@ -248,7 +248,7 @@ pub(crate) async fn run(queue: Arc<Queue>, file: JsonFile) {
             }
             stored.extend(known.reader.as_ref().map(|reader| (contract, reader.settled)));
         }
-        failures.record(&ctx.counters, ctx.now(), &outcome);
+        failures.record(ctx.counters(), ctx.now(), &outcome);
         tally.summary.send_replace(Summary {
             began: Some(began),
             activity,

@@ -5,15 +5,15 @@ use eigenshift_chain::avs_base::{Answered, Asked, countCall, isAnsweredCall, max
 use eigenshift_chain::calls::{Call, decode, read_all, try_call};
 use eigenshift_chain::source::search::boundary;
 use eigenshift_chain::{Chain, Error, Header};
+use eigenshift_engine_diagnosis::tally::TallyStatus;
+use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::event_log::{Pager, RESCAN};
+use eigenshift_engine_reads::feed::Feed;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 
 use super::book::{Book, Checkpoint, Entry};
-use crate::chain::confirmed::final_number;
-use crate::chain::event_log::{Pager, RESCAN};
-use crate::chain::feed::Feed;
-use crate::diagnosis::tally::TallyStatus;
 
 /// Calls of `isAnswered` in one request: 100 KB, and 2 million gas.
 const CALLS_PER_REQUEST: usize = 512;

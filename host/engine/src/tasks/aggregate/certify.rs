@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
@@ -12,11 +13,10 @@ use tokio::sync::{Mutex, watch};
 use tracing::Instrument;
 
 use crate::context::AvsContext;
-use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
+use crate::tasks::aggregate::evidence::EvidenceStore;
 use crate::tasks::aggregate::window::policy_of;
 use crate::tasks::certificates::new_certificates::NewCertificates;
-use crate::telemetry::counters::Counter;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,
@@ -56,7 +56,7 @@ impl Certifier {
             None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
             None => ("operator-set", "the task's bundle or operator set is not available on this node".to_owned()),
         };
-        self.ctx.counters.add(Counter::AggregationNotOpened, code);
+        self.ctx.counters().add(Counter::AggregationNotOpened, code);
         tracing::warn!(task = index, "cannot aggregate yet: {why}");
         None
     }
@@ -94,18 +94,18 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
         Some((task, settings.keys_per_task as usize, policy))
     })?;
     let logic_max_response_keys = ctx.logic_of(&task.spec)?.max_keys();
-    let operators = match ctx.operator_sets.already_decoded(task.spec.set_digest) {
+    let operators = match ctx.reads.operator_sets.already_decoded(task.spec.set_digest) {
         Some(operators) => operators,
         None => {
             let set = ctx.ledger.read(|state| state.sets.get(&task.spec.set_digest).cloned())?;
             let pool_ctx = Arc::clone(ctx);
-            ctx.bls_pool.run(move || pool_ctx.operator_sets.decoded(&set)).await.ok()??
+            ctx.pools.bls.run(move || pool_ctx.reads.operator_sets.decoded(&set)).await.ok()??
         }
     };
     Some(TaskAggregation {
         task: index,
         operators,
-        quorums: ctx.authority.pins.certifying(&task.spec.quorums),
+        quorums: ctx.authority.pins().certifying(&task.spec.quorums),
         policy,
         max_keys: cluster_max_response_keys.min(logic_max_response_keys),
         certified: task
@@ -164,7 +164,7 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
             // The next round reads from the state whether the certificate is still needed.
             Ok(None) => {}
             Err(error) => {
-                ctx.counters.add(Counter::CertificateNotLogged, "will-retry");
+                ctx.counters().add(Counter::CertificateNotLogged, "will-retry");
                 tracing::warn!(task = certificate.task, "certificate not committed yet: {error}");
             }
         }
@@ -181,12 +181,12 @@ async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidenc
     loop {
         let store = Arc::clone(&store);
         let proof = evidence.clone();
-        let Ok(stored) = ctx.io_pool.run(move || store.insert(proof)).await else { return };
+        let Ok(stored) = ctx.pools.io.run(move || store.insert(proof)).await else { return };
         match stored {
-            Ok(true) => return ctx.counters.add(Counter::Equivocation, "kept"),
-            Ok(false) => return ctx.counters.add(Counter::Equivocation, "no-room"),
+            Ok(true) => return ctx.counters().add(Counter::Equivocation, "kept"),
+            Ok(false) => return ctx.counters().add(Counter::Equivocation, "no-room"),
             Err(error) => {
-                ctx.counters.add(Counter::Equivocation, "not-written");
+                ctx.counters().add(Counter::Equivocation, "not-written");
                 tracing::error!("{error}");
             }
         }

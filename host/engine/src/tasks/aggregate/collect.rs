@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_aggregation::{Accepted, KeyProgress, KeyStage, Response, ResponseError, TaskAggregation};
+use eigenshift_engine_logic::catch_panic;
 use eigenshift_ledger::state::first_index;
 use eigenshift_types::logic::{AggregateKey, Blame, PeerResponse, ProcessError};
 use eigenshift_types::{
@@ -17,13 +18,12 @@ use eigenshift_types::{
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
-use crate::logic::catch_panic;
 pub use crate::peers::bodies::Ack;
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 
 use crate::peers::charges::{INVALID_RESPONSE_FINE, RESPONSES};
 use crate::rpc::requests::RequestCode;
-use crate::telemetry::counters::Counter;
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -250,12 +250,12 @@ impl Collector {
         let sender = envelope.node;
         let result = self.check(envelope, from).await;
         match &result {
-            Ok(ack) => self.ctx.counters.add(Counter::Response, if ack.counted { "counted" } else { "parked" }),
+            Ok(ack) => self.ctx.counters().add(Counter::Response, if ack.counted { "counted" } else { "parked" }),
             Err(rejection) => {
                 if let Rejection::Plugin { code, .. } = rejection {
-                    self.ctx.counters.add_foreign(Counter::ResponseRefused, code);
+                    self.ctx.counters().add_foreign(Counter::ResponseRefused, code);
                 } else {
-                    self.ctx.counters.add(Counter::ResponseRefused, rejection.code());
+                    self.ctx.counters().add(Counter::ResponseRefused, rejection.code());
                 }
                 if rejection.blames_sender() {
                     self.record_invalid(task, sender);

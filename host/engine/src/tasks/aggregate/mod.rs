@@ -7,4 +7,5 @@
 
 pub(crate) mod certify;
 pub(crate) mod collect;
+pub mod evidence;
 mod window;

@@ -1,13 +1,13 @@
 //! Checks a certificate's payload against this node's own plugin.
 
+use eigenshift_engine_authority::guard::locks::Question;
+use eigenshift_engine_logic::long_calls::{CallKey, Stage};
+use eigenshift_engine_logic::{Callbacks, of_certified};
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
 use eigenshift_types::{Bytes, Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
-use crate::logic::long_calls::{CallKey, Stage};
-use crate::logic::{Callbacks, of_certified};
-use crate::signing::guard::locks::Question;
 use crate::tasks::validate::check::dry_answer;
 
 /// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
@@ -47,8 +47,8 @@ async fn own_payload(
     let call = ctx.long_calls.progress(&CallKey::of_response(trigger, spec));
     let created_at = ctx.ledger.read(|state| state.tasks.get(&spec.index).map(|task| task.first_created_at));
     let question = Question::new(trigger, spec, created_at.unwrap_or_default());
-    let guard = ctx.guard.clone();
-    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.ok().and_then(Result::ok);
+    let guard = ctx.authority.guard().clone();
+    let stored = ctx.pools.io.run(move || guard.stored(&question)).await.ok().and_then(Result::ok);
     let signed = stored.filter(|stored| stored.bundle() == Some(spec.bundle_digest));
     match signed.and_then(|stored| stored.responses.into_iter().next()) {
         None if call.is_some_and(|call| matches!(call.stage, Stage::Queued | Stage::Running)) => Err(CallError::Busy),

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use eigenshift_aggregation::{ContractParts, contract_parts};
 use eigenshift_chain::registry::ProofForm;
+use eigenshift_engine_logic::of_certified;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::SubmissionCertificate;
 use eigenshift_types::{B256, Bytes, Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
-use crate::logic::of_certified;
 use crate::tasks::errors::StepError;
 
 /// The task's certificates in the form that the plugin's `submit` receives, each with its encoded proof.
@@ -19,10 +19,10 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     let certified = task.certificates.clone();
     let work = move || -> Option<Vec<ContractParts>> {
         let set = pool_ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned())?;
-        let operators = pool_ctx.operator_sets.decoded(&set)?;
+        let operators = pool_ctx.reads.operator_sets.decoded(&set)?;
         certified.values().map(|certificate| contract_parts(&operators, &spec.quorums, certificate).ok()).collect()
     };
-    let parts = ctx.bls_pool.run(work).await?;
+    let parts = ctx.pools.bls.run(work).await?;
     let parts = parts.ok_or(StepError::CertificateMismatch)?;
     let mut certificates = Vec::with_capacity(parts.len());
     for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
@@ -59,7 +59,7 @@ pub(crate) async fn proof(
             ProofForm::read(ctx.chain.as_ref(), registry, curve, &parts, spec.reference_block).await?
         }
     };
-    Ok(ctx.bls_pool.run(move || form.encode(&parts)).await??)
+    Ok(ctx.pools.bls.run(move || form.encode(&parts)).await??)
 }
 
 /// The digest that the logic derives from a certified payload. The operators signed it within the task's signing domain.

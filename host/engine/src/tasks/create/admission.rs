@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::reason;
+use eigenshift_engine_reads::operator_sets;
+use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::{Member, State, Task, TriggerId};
 use eigenshift_types::{Address, OperatorSet, Quorums};
 
-use crate::chain::operator_sets;
-use crate::chain::source_events::is_of_chain;
 use crate::context::fees::nobody_can_pay;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::reason;
 
 /// Half of the plans that the ledger holds.
 const MAX_APPLICATION_PLANS: usize = 32;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::numbering::cluster_flag;
 use eigenshift_ledger::command::{Attempt, Command, CreateTask};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::{MAX_INDEX_STEP, TaskId};
@@ -12,8 +14,6 @@ use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
 use super::terms::{self, Terms};
 use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
-use crate::authority::refusal::NoResponse;
-use crate::logic::numbering::cluster_flag;
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::observe::carry_over::carry_over;

@@ -2,6 +2,10 @@
 //! group.
 
 use eigenshift_chain::Error;
+use eigenshift_engine_diagnosis::{causes, reason};
+use eigenshift_engine_logic::Callbacks;
+use eigenshift_engine_logic::numbering::cluster_flag;
+use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators};
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
@@ -14,10 +18,7 @@ use super::error::LedgerRefusal;
 use super::{
     CAPACITY_TIMEOUT, INDEX_TAKEN, RECENT_STATE_BLOCKS, TaskCreator, TriggerError, Triggered, replacement, terms,
 };
-use crate::chain::operator_sets::{Scope, TaskOperators};
-use crate::diagnosis::{causes, reason};
-use crate::logic::Callbacks;
-use crate::logic::numbering::cluster_flag;
+use crate::context::claims::scope_of;
 use crate::replication::ledger::Proposed;
 use crate::tasks::observe::gather::GatherError;
 use crate::tasks::submit::batch;
@@ -98,12 +99,12 @@ impl TaskCreator {
             && ctx.ledger.read(|state| state.tasks.values().any(|task| task.trigger == *id))
         {
             // The voters may have rejected the earlier task because of its operator set.
-            ctx.operator_sets.forget(block.hash);
+            ctx.reads.operator_sets.forget(block.hash);
             operators = None;
         }
         let operators = match operators {
             Some(operators) => Ok(operators),
-            None => ctx.operator_sets.for_attempt(&Scope::of(&settings), &header).await,
+            None => ctx.reads.operator_sets.for_attempt(&scope_of(&settings), &header).await,
         };
         let regular = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
@@ -151,7 +152,7 @@ impl TaskCreator {
         if let Some(observer) = logic.observer() {
             // The observers may ask for it.
             if is_remembered {
-                ctx.authority.origins.note_trigger(id, trigger);
+                self.own_drafts.note_trigger(id, trigger);
             }
             let gather_job = self.gathers.observed_request(observer, id, Some(trigger), &spec, &set);
             let to_trigger_error = |error: GatherError| match trigger {
@@ -172,7 +173,7 @@ impl TaskCreator {
         };
         spec.index = index;
         if is_remembered {
-            ctx.authority.origins.note_created(id, trigger, &spec);
+            self.own_drafts.note_created(id, trigger, &spec);
         }
         let batch_size = batch_size(logic, &settings);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_authority::pins::RequirementError;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::findings::{Fault, Findings, Step};
+use eigenshift_engine_diagnosis::reason;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
 use eigenshift_types::logic::{CallError, TransactionError};
 
-use crate::authority::pins::RequirementError;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::{Fault, Findings, Step};
-use crate::diagnosis::reason;
 use crate::tasks::observe::gather::GatherError;
 
 /// Why a trigger created no task.

@@ -23,6 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_engine_authority::origin::OriginMemory;
+use eigenshift_engine_diagnosis::{causes, reason};
+use eigenshift_engine_logic::numbering::check_plugin_index;
+use eigenshift_engine_outbox::{IntentError, Outbox};
+use eigenshift_engine_reads::feed::Event;
+use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, TriggerId};
@@ -31,14 +37,10 @@ use eigenshift_types::{BlockRef, Bytes, TaskIndex};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-use crate::chain::feed::Event;
-use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
-use crate::diagnosis::{causes, reason};
+use crate::context::claims::scope_of;
 use crate::health::{ChainRead, Health};
-use crate::logic::numbering::check_plugin_index;
-use crate::outbox::{IntentError, Outbox};
 pub use crate::peers::bodies::Triggered;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, lacks_funds, lacks_stake};
 use crate::tasks::create::draft::Drafted;
@@ -109,6 +111,8 @@ pub(crate) struct TaskCreator {
     fresh_head: Arc<FreshHead>,
     /// Checks attempts that are not in the ledger yet, so it shares no verdicts with the signer's checker.
     origins: Arc<OriginChecker>,
+    /// Tells the authority which tasks this node has drafted itself.
+    own_drafts: Arc<OriginMemory>,
     attempt_checks: Arc<Semaphore>,
     /// Lock order: never read the ledger while borrowing this.
     demand: watch::Sender<Demand>,
@@ -123,8 +127,10 @@ impl TaskCreator {
         outbox: Arc<Outbox>,
         health: Arc<Health>,
         observing: Arc<ObservationService>,
+        own_drafts: Arc<OriginMemory>,
     ) -> Self {
         Self {
+            own_drafts,
             origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
             gathers: Arc::new(Gathers::new(Arc::clone(&ctx), Arc::clone(&observing), |state| {
@@ -175,7 +181,7 @@ impl TaskCreator {
             return Some(why);
         }
         // The missing operators may have left the registry since the last task.
-        match ctx.operator_sets.newest(&Scope::of(&ctx.ledger.read(settings_if_stake_is_low)?)).await {
+        match ctx.reads.operator_sets.newest(&scope_of(&ctx.ledger.read(settings_if_stake_is_low)?)).await {
             Ok(set) => ctx.ledger.read(|state| lacks_stake(state, &set, &up)),
             Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
         }
@@ -209,7 +215,7 @@ impl TaskCreator {
 
     /// Creates a task for an administrator. `key` is an idempotency key: a second request with the same key creates no task.
     pub async fn request(&self, key: String, payload: Bytes) -> Result<Triggered, TriggerError> {
-        if self.ctx.events_only {
+        if self.ctx.authority.is_events_only() {
             return Err(TriggerError::Invalid(EVENTS_ONLY));
         }
         let id = TriggerId::Request { key };
@@ -256,7 +262,7 @@ impl TaskCreator {
     fn record(&self, id: &TriggerId, block: Option<BlockRef>, error: Option<&TriggerError>) {
         // Only an event stays open if it gets no task.
         if matches!(id, TriggerId::Event { .. }) {
-            TriggerError::record(error, &self.ctx.findings, id, self.ctx.ledger.read(|state| state.bundle));
+            TriggerError::record(error, &self.ctx.diagnosis.findings, id, self.ctx.ledger.read(|state| state.bundle));
         }
         // A non-archive endpoint has no state for older blocks.
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
@@ -311,7 +317,7 @@ impl TaskCreator {
             }
         };
         match plan {
-            TriggerPlan::Create(_) if self.ctx.events_only && !matches!(trigger, Trigger::Event(_)) => {
+            TriggerPlan::Create(_) if self.ctx.authority.is_events_only() && !matches!(trigger, Trigger::Event(_)) => {
                 Err(TriggerError::Invalid(EVENTS_ONLY))
             }
             TriggerPlan::Create(task) => {

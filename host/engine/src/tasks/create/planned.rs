@@ -8,8 +8,13 @@ use std::time::Duration;
 
 use eigenshift_chain::pace::Tolerance;
 use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{Cause, Command, PlanTask};
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
@@ -17,8 +22,6 @@ use tokio::sync::watch;
 
 use crate::context::AvsContext;
 use crate::context::blocks::is_confirmed;
-use crate::logic::catch_panic;
-use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use crate::peers::approvals::{self, Approvals};
 use crate::peers::messages;
 use crate::replication::ledger::LedgerClient;
@@ -26,9 +29,6 @@ use crate::rpc::requests::RequestError;
 use crate::tasks::errors::{StepError, SubmitError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event};
 use crate::tasks::sources::slots::needs_no_plan;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
-use eigenshift_ledger::queue::QuestionId;
 
 /// A plan is closed after this long if the plugin still cannot produce its transaction, or if another leader's stays in the pool.
 const PLAN_TIMEOUT: Tolerance = Tolerance::new(1000, Duration::from_secs(900));
@@ -46,8 +46,13 @@ pub(crate) async fn record_and_send(
     outbox.record_and_send(call, replaced, plan).await
 }
 
+pub(crate) struct PlanSender {
+    pub ctx: Arc<AvsContext>,
+    pub outbox: Arc<Outbox>,
+}
+
 /// Advances a trigger's plan whenever this node leads, until the worker is cancelled.
-pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId, mut leads: watch::Receiver<bool>) {
+pub(crate) async fn follow(sender: Arc<PlanSender>, trigger: TriggerId, mut leads: watch::Receiver<bool>) {
     // A term may be shorter than the grace period. If each term started that period again, it would never end.
     let mut plan_state = PlanState::default();
     loop {
@@ -55,22 +60,22 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId, mut leads: w
         tokio::select! {
             biased;
             changed = leads.changed() => if changed.is_err() { return },
-            () = advance_each_block(&outbox, &trigger, &mut plan_state), if is_leader => return,
+            () = advance_each_block(&sender, &trigger, &mut plan_state), if is_leader => return,
         }
     }
 }
 
-async fn advance_each_block(outbox: &Arc<Outbox>, trigger: &TriggerId, plan_state: &mut PlanState) {
-    let ctx = &outbox.ctx;
+async fn advance_each_block(sender: &PlanSender, trigger: &TriggerId, plan_state: &mut PlanState) {
+    let ctx = &sender.ctx;
     let mut heads = ctx.chain.heads();
     let mut failures = Failures::new(Counter::PlanFailure, "failed to track the transaction that creates the task");
     loop {
         heads.mark_unchanged();
         if let Some(plan) = ctx.ledger.read(|state| state.plans.get(trigger).cloned()) {
-            let result = advance_plan(outbox, &plan, plan_state).await;
-            failures.record(&ctx.counters, ctx.now(), &result);
+            let result = advance_plan(sender, &plan, plan_state).await;
+            failures.record(ctx.counters(), ctx.now(), &result);
             if result.is_err() {
-                ctx.counters.add(Counter::Plan, "failed");
+                ctx.counters().add(Counter::Plan, "failed");
             }
         }
         // Nothing changes before the next block, but the endpoint may report that block late.
@@ -82,8 +87,8 @@ async fn advance_each_block(outbox: &Arc<Outbox>, trigger: &TriggerId, plan_stat
 }
 
 /// Closes a plan once one of its transactions is confirmed. Until then, executes the steps from [`next`].
-async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut PlanState) -> Result<(), SubmitError> {
-    let ctx = &outbox.ctx;
+async fn advance_plan(sender: &PlanSender, plan: &PlannedTask, plan_state: &mut PlanState) -> Result<(), SubmitError> {
+    let PlanSender { ctx, outbox } = sender;
     let latest = &plan.latest;
     let trigger = &plan.latest.cause.id;
     if !outbox.has_signed(latest.tx) && is_misplanned(ctx, &latest.cause).await? {
@@ -112,7 +117,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
         let closed = ctx.spawn(async move {
             close_job.await?;
             if !receipt.success {
-                job_ctx.counters.add(Counter::Plan, "reverted");
+                job_ctx.counters().add(Counter::Plan, "reverted");
                 tracing::warn!(tx = %receipt.tx, "the transaction that creates a task reverted");
             }
             Ok(())
@@ -143,7 +148,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
     };
     let call = match outbox.call_of(latest.tx) {
         Some(call) => Some(call),
-        None => ask_plugin(outbox, &latest.cause).await?,
+        None => ask_plugin(ctx, outbox, &latest.cause).await?,
     };
     let Some(call) = call else {
         tracing::warn!(?trigger, "no task created: this node's plugin returned no transaction for the trigger");
@@ -186,12 +191,12 @@ async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -
 /// Asks this node's own plugin for the contract call. The recorded transaction cannot be trusted: a former leader could have recorded any
 /// transaction, and this node's account would pay for it. Returns none if the plugin does not want the transaction, or the plugin's
 /// manifest does not allow it.
-async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, SubmitError> {
-    let logic = outbox.ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
-    let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
+async fn ask_plugin(ctx: &AvsContext, outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, SubmitError> {
+    let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
+    let is_refused = ctx.authority.is_events_only() && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
-    let timeout_blocks = PLAN_TIMEOUT.blocks(outbox.ctx.chain.pace());
-    let is_recent = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < timeout_blocks;
+    let timeout_blocks = PLAN_TIMEOUT.blocks(ctx.chain.pace());
+    let is_recent = ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < timeout_blocks;
     match catch_panic(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {

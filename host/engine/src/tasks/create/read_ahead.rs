@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::triggers::plan_trigger;
+use eigenshift_engine_logic::{Callbacks, TaskSource};
+use eigenshift_engine_reads::feed::{Event, question_of};
+use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
@@ -18,11 +22,8 @@ use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::TaskCreator;
-use crate::chain::feed::{Event, question_of};
-use crate::chain::operator_sets::{Scope, TaskOperators};
 use crate::context::AvsContext;
-use crate::logic::triggers::plan_trigger;
-use crate::logic::{Callbacks, TaskSource};
+use crate::context::claims::scope_of;
 use crate::tasks::create::admission::Capacity;
 use crate::tasks::sources::assess::{ALREADY_ANSWERED, is_answered_before};
 
@@ -79,7 +80,7 @@ async fn prepare(ctx: Arc<AvsContext>, event: Event) -> Option<Box<Prepared>> {
         .map(|plan| if matches!(plan, Ok(TriggerPlan::Create(_))) { Ok(plan) } else { Err(plan) });
     let reading = async {
         let header = ctx.chain.header_by_hash(block.hash).await.ok()??;
-        ctx.operator_sets.for_attempt(&Scope::of(&settings), &header).await.ok()
+        ctx.reads.operator_sets.for_attempt(&scope_of(&settings), &header).await.ok()
     };
     // Any plan but a new task cancels the read.
     let (plan, operators) = try_join(planning, reading.map(Ok)).await.unwrap_or_else(|plan| (plan, None));

@@ -1,10 +1,10 @@
 //! Decides whether a new task may take the index of an event's task. The leader and the voters run the same check.
 
+use eigenshift_engine_authority::refusal::NoResponse;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_types::NodeSignature;
 
-use crate::authority::refusal::NoResponse;
 use crate::context::AvsContext;
 use crate::context::blocks::is_far_ahead;
 use crate::peers::{approvals, messages};

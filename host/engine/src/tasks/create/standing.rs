@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_engine_logic::long_calls::{CallKey, Stage};
+use eigenshift_engine_reads::delegations::Purpose;
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
 use eigenshift_types::{Address, CollectTree, NodeId, OperatorSet, Quorums};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use crate::chain::delegations::Purpose;
-use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::logic::long_calls::{CallKey, Stage};
-use crate::logic::refusals::Refusal;
+use crate::context::refusals::Refusal;
 use crate::peers::bodies::Standing;
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
@@ -32,22 +32,24 @@ pub(crate) fn own_failure(ctx: &AvsContext, task: &Task) -> Option<Refusal> {
         Refusal::Until(until) => until > now,
         _ => now.saturating_sub(at) <= ctx.age(task.id()),
     };
-    (applies && !ctx.long_calls.is_working_on(task)).then_some(refusal)
+    (applies && !ctx.long_calls.is_working_on(&task.trigger, &task.spec)).then_some(refusal)
 }
 
 /// This member's reply to a poll.
 pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, RequestError> {
     let known = ctx.ledger.read(|state| {
         let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-        let is_guard_lost = has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, task.first_created_at)
-            || ctx.guard.may_have_forgotten(&task.trigger, &task.spec);
+        let is_guard_lost =
+            has_lost_guard(state, ctx.identity.node, ctx.authority.guard().predecessor, task.first_created_at)
+                || ctx.authority.guard().may_have_forgotten(&task.trigger, &task.spec);
         Some((task.clone(), state.bundle, is_guard_lost))
     });
     let (task, active, is_guard_lost) = known.ok_or_else(|| RequestError::not_now("this node has no such task"))?;
     // Read before the guard, because a result leaves the registry once it is signed.
     let is_former = task.spec.bundle_digest != active;
-    let former_call = if is_former { ctx.long_calls.progress(&CallKey::of_task(&task)) } else { None };
-    let is_barred = ctx.ledger.read(|state| ctx.versions.is_barred(state, task.spec.bundle_digest));
+    let former_call =
+        if is_former { ctx.long_calls.progress(&CallKey::of_response(&task.trigger, &task.spec)) } else { None };
+    let is_barred = ctx.ledger.read(|state| ctx.is_barred(state, task.spec.bundle_digest));
     let holds_work = !is_barred && former_call.is_some_and(|call| call.holds_bundle);
     // One slow failure ends the attempt. It takes a second one to overrule the operators that have a result.
     let tolerated_failures = u32::from(!task.is_live());
@@ -58,7 +60,7 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
     let may_have_signed = is_guard_lost && !task.certificates.is_empty();
     let is_bound = if lock.is_locked { lock.bundle != Some(active) } else { may_have_signed || holds_work };
     // No unlock helps a former bundle, while the active one may derive the locked answer again.
-    let is_blocked = is_former && ctx.guard.blocked.contradicts_lock(&task);
+    let is_blocked = is_former && ctx.refusals.blocked.contradicts_lock(&task);
     Ok(Standing {
         is_free: lock.is_unlocked || !is_bound,
         is_locked: lock.is_locked,

@@ -9,6 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eigenshift_chain::Header;
+use eigenshift_engine_authority::certificates::signers;
+use eigenshift_engine_authority::guard::locks::Question;
+use eigenshift_engine_authority::origin::TASK_MISMATCH;
+use eigenshift_engine_authority::refusal::{NoResponse, call_failed};
+use eigenshift_engine_logic::Callbacks;
+use eigenshift_engine_logic::numbering::{check_plugin_index, may_assign};
+use eigenshift_engine_logic::observed::Observed;
+use eigenshift_engine_logic::triggers::{name_of, plan_trigger, schedule_of, slot_number};
+use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators, missing_stake};
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
@@ -22,16 +31,8 @@ use super::TaskCreator;
 use super::admission::lacks_stake;
 use super::draft::batch_size;
 use super::standing::Poll;
-use crate::authority::certificates::signers;
-use crate::authority::origin::TASK_MISMATCH;
-use crate::authority::refusal::{NoResponse, call_failed};
-use crate::chain::operator_sets::{Scope, TaskOperators, missing_stake};
 use crate::context::AvsContext;
-use crate::logic::Callbacks;
-use crate::logic::numbering::{check_plugin_index, may_assign};
-use crate::logic::observed::Observed;
-use crate::logic::triggers::{name_of, plan_trigger, schedule_of, slot_number};
-use crate::signing::guard::locks::Question;
+use crate::context::claims::scope_of;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::validate::check::{check_index, task_of_event};
@@ -75,7 +76,7 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     let (former, old, settings, bundle, activations) =
         known.ok_or_else(|| NoResponse::later("the question does not wait for another attempt"))?;
     let old = old.as_ref();
-    let active = ctx.versions.get(bundle).ok_or(NoResponse::NotLoaded)?;
+    let active = ctx.versions().get(bundle).ok_or(NoResponse::NotLoaded)?;
     let header = ctx.chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.filter(|header| header.block == block).ok_or(NoResponse::UnknownBlock(block))?;
     let may_renew = old.is_some_and(|old| old.spec.bundle_digest != bundle && old.certificates.is_empty())
@@ -133,7 +134,7 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
 
 /// Whether a task's certificates have the stake that the contract requires. It may have raised its threshold since.
 fn meets_contract(ctx: &AvsContext, task: &Task, set: &OperatorSet) -> bool {
-    let quorums = ctx.authority.pins.certifying(&task.spec.quorums);
+    let quorums = ctx.authority.pins().certifying(&task.spec.quorums);
     quorums == task.spec.quorums
         || task
             .certificates
@@ -158,7 +159,7 @@ async fn poll_operators(
         Some(set) => (Arc::new(set), None),
         None => {
             let mut operators =
-                ctx.operator_sets.for_attempt(&Scope::of(settings), header).await.map_err(NoResponse::later)?;
+                ctx.reads.operator_sets.for_attempt(&scope_of(settings), header).await.map_err(NoResponse::later)?;
             if old.is_none() {
                 operators = unlocked_operators(ctx, settings, header, trigger, &operators).await.unwrap_or(operators);
             }
@@ -178,7 +179,7 @@ async fn poll_operators(
     // The chain may have moved past an unlocked table.
     unlocked.retain(|time| Some(*time) > table_time);
     for time in unlocked.into_iter().rev() {
-        let Ok(operators) = ctx.operator_sets.of_table(&Scope::of(settings), header, Some(time)).await else {
+        let Ok(operators) = ctx.reads.operator_sets.of_table(&scope_of(settings), header, Some(time)).await else {
             continue;
         };
         let mut other = poll.clone();
@@ -204,11 +205,11 @@ pub(super) async fn unlocked_operators(
         .filter(|id| ctx.ledger.read(|state| state.queue.waiting.contains_key(id)))?;
     let up = ctx.reachable_operators();
     ctx.ledger.read(|state| lacks_stake(state, &regular.set, &up))?;
-    let guard = ctx.guard.clone();
+    let guard = ctx.authority.guard().clone();
     let question = Question::of_event(&id, ctx.service.chain_id);
-    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.ok()?.ok()?;
+    let stored = ctx.pools.io.run(move || guard.stored(&question)).await.ok()?.ok()?;
     let time = stored.permit.table_time.filter(|time| *time > regular_time)?;
-    let operators = ctx.operator_sets.of_table(&Scope::of(settings), header, Some(time)).await.ok()?;
+    let operators = ctx.reads.operator_sets.of_table(&scope_of(settings), header, Some(time)).await.ok()?;
     (operators.table_time == Some(time)).then_some(operators)
 }
 
@@ -376,7 +377,7 @@ async fn full_request(
     // The new bundle would sign what the former one has found.
     let former = old.spec.bundle_digest;
     if former != spec.bundle_digest
-        && (observer.requires_agreement() || ctx.ledger.read(|state| ctx.versions.is_barred(state, former)))
+        && (observer.requires_agreement() || ctx.ledger.read(|state| ctx.is_barred(state, former)))
     {
         return Ok(None);
     }

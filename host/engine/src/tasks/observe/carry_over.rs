@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use eigenshift_engine_authority::candidate::Cluster;
+use eigenshift_engine_authority::observations::Check;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::observed::{Entry, Observed};
+use eigenshift_engine_logic::{Callbacks, Observer, catch_panic};
+use eigenshift_engine_reads::delegations::Purpose;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::{Bytes, OperatorSet, TaskSpec, logic};
 
-use crate::authority::candidate::Cluster;
-use crate::authority::observations::Check;
-use crate::authority::refusal::NoResponse;
-use crate::chain::delegations::Purpose;
 use crate::context::AvsContext;
-use crate::logic::observed::{Entry, Observed};
-use crate::logic::{Callbacks, Observer, catch_panic};
 use crate::tasks::validate::view::ClusterView;
 
 /// Returns the request of `spec` with the observations in `old_request`, if enough of them still verify and they combine.
@@ -29,7 +29,7 @@ pub(crate) async fn carry_over(
     authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
     let superseded = ctx.authority.pin_joins(&authors).await?;
     authors.retain(|node, _| !superseded.contains(node));
-    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
+    for (node, failure) in ctx.reads.delegations.uncounted(&authors, Purpose::Propose).await {
         // A failing endpoint is no reason to give up an observation.
         if let Some(error) = failure {
             return Err(NoResponse::later(error));

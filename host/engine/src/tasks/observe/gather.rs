@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_engine_authority::pins::RequirementError;
+use eigenshift_engine_logic::observed::{Author, Entry, Observed, Rules};
+use eigenshift_engine_logic::{Observer, catch_panic};
+use eigenshift_engine_reads::delegations::Purpose;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError};
 use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, TaskSpec};
 
-use crate::authority::pins::RequirementError;
-use crate::chain::delegations::Purpose;
 use crate::context::AvsContext;
-use crate::logic::observed::{Author, Entry, Observed, Rules};
-use crate::logic::{Observer, catch_panic};
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);

@@ -7,27 +7,27 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use eigenshift_engine_authority::guard::locks::Question;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::{Callbacks, Observer};
+use eigenshift_engine_reads::delegations::Purpose;
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::{Address, Bytes, NodeId, OperatorSet, Quorums, TaskSpec, U256};
 use futures::future::join_all;
 
-use crate::authority::refusal::NoResponse;
-use crate::chain::delegations::Purpose;
-use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::logic::{Callbacks, Observer};
 use crate::peers::bodies::LockState;
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
-use crate::signing::guard::locks::Question;
 use crate::tasks::observe::carry_over::carry_over;
 
 /// This member's reply.
 pub(crate) async fn own(ctx: &AvsContext, id: QuestionId) -> Result<LockState, RequestError> {
-    let guard = ctx.guard.clone();
+    let guard = ctx.authority.guard().clone();
     let question = Question::of_event(&id, ctx.service.chain_id);
-    let stored = ctx.io_pool.run(move || guard.stored(&question)).await?.map_err(RequestError::not_now)?;
+    let stored = ctx.pools.io.run(move || guard.stored(&question)).await?.map_err(RequestError::not_now)?;
     if stored.is_unlocked_for(ctx.ledger.read(|state| state.bundle)) {
         return Ok(LockState::Unlocked);
     }

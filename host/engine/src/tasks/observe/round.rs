@@ -4,6 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_engine_logic::Observer;
+use eigenshift_engine_logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Rules};
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::ObserveSettings;
@@ -12,10 +15,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use super::gather::{GATHER_TIMEOUT, GatherError, bounded_reason, combined_request, format_reasons, observers};
-use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::logic::Observer;
-use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Rules};
 use crate::peers::bodies::ObservationProgress;
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -252,7 +252,7 @@ pub(super) async fn poll_members(
     let backoff = if is_slow { POLL_BACKOFF } else { Backoff::new(ctx.timeouts.retry_first, Duration::from_secs(1)) };
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
-    let quorums = &ctx.authority.pins.requirement(&spec.quorums).await?.quorums;
+    let quorums = &ctx.authority.pins().requirement(&spec.quorums).await?.quorums;
     let requires_agreement = observer.requires_agreement();
     let mut rules =
         Rules { question, set, quorums, max_bytes, requires_agreement, now: 0, oldest: MAX_GATHERED_AGE + time };
@@ -316,11 +316,11 @@ pub(super) async fn poll_members(
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_engine_logic::observed::{SignedObservation, VALUE_LIFETIME};
     use eigenshift_testing::ledger::Sim;
     use eigenshift_types::NodeSignature;
 
     use super::*;
-    use crate::logic::observed::{SignedObservation, VALUE_LIFETIME};
 
     const SECOND: Duration = Duration::from_secs(1);
     const WORKING: Status = Status::Awaited(Duration::MAX);

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use eigenshift_engine_logic::Observer;
+use eigenshift_engine_reads::source_events::chain_tag;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::logic::Trigger;
@@ -22,9 +24,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::gather::{GatherError, log_outcome};
 use super::round::{Load, poll_members};
 use super::slots::Slots;
-use crate::chain::source_events::chain_tag;
 use crate::context::AvsContext;
-use crate::logic::Observer;
 use crate::tasks::observe::service::ObservationService;
 
 /// Maximum number of running gathers.

@@ -7,6 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::candidate::Claims;
+use eigenshift_engine_authority::observations::Check;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::reason;
+use eigenshift_engine_logic::observed::{ObservationRequest, Observed, SignedObservation};
+use eigenshift_engine_logic::triggers::MAX_EARLY_MS;
+use eigenshift_engine_logic::{Callbacks, Observer};
+use eigenshift_engine_reads::delegations::Credential;
 use eigenshift_env::cache::Cache;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
@@ -16,24 +26,14 @@ use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::authority::candidate::Claims;
-use crate::authority::observations::Check;
-use crate::authority::refusal::NoResponse;
-use crate::chain::delegations::Credential;
 use crate::context::AvsContext;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::reason;
 use crate::health::Health;
-use crate::logic::observed::{ObservationRequest, Observed, SignedObservation};
-use crate::logic::triggers::MAX_EARLY_MS;
-use crate::logic::{Callbacks, Observer};
 use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::observe::values::{MAX_CALLS, MAX_OBSERVATIONS, Values};
 use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::view::ClusterView;
-use crate::telemetry::counters::Counter;
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -134,7 +134,7 @@ impl ObservationService {
             return Err(not_observed_error("the trigger already has a task"));
         }
         let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == query.bundle);
-        let logic = logic.or_else(|| ctx.versions.get(waiting_bundle.filter(|bundle| *bundle == query.bundle)?));
+        let logic = logic.or_else(|| ctx.versions().get(waiting_bundle.filter(|bundle| *bundle == query.bundle)?));
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer =
             logic.observer().ok_or_else(|| not_observed_error("the active bundle does not export `observe`"))?;
@@ -232,7 +232,7 @@ impl ObservationService {
         let block = self.values.block_of(trigger, bundle)?;
         let is_before_slot = |time: u64| trigger.begins_after(time.saturating_mul(1000).saturating_add(MAX_EARLY_MS));
         let lag = ctx.setting(|settings| settings.reference_lag);
-        ctx.authority.check_age(block.number, ctx.versions.get(bundle)?.as_ref(), lag).await.ok()?;
+        ctx.authority.check_age(block.number, ctx.versions().get(bundle)?.as_ref(), lag).await.ok()?;
         let next = ctx.chain.header_by_number(block.number.saturating_add(lag).saturating_add(1)).await.ok()?;
         // A development chain's clock may be far behind.
         let head_time = ctx.chain.heads().borrow().timestamp;
@@ -292,7 +292,7 @@ impl ObservationService {
             && Observed::decode(&task.spec.request)
                 .is_none_or(|observed| observed.entries.iter().all(|entry| entry.node != ctx.identity.node))
         {
-            ctx.counters.add(Counter::Observation, "left-out");
+            ctx.counters().add(Counter::Observation, "left-out");
         }
         self.cache_member_keys();
         self.authors.lock().clone()
@@ -325,7 +325,7 @@ impl ObservationService {
             ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
             let is_withheld = |trigger: &TriggerId, bundle: B256, block: u64, term: u64| {
                 // Where operators must agree, differing results are the usual reason. The backlog's check still applies.
-                let logic = ctx.versions.get(bundle);
+                let logic = ctx.versions().get(bundle);
                 term > last_complaint_term
                     && !logic
                         .is_some_and(|logic| logic.observer().is_some_and(|observer| observer.requires_agreement()))

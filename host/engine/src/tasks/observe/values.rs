@@ -1,11 +1,16 @@
 //! This operator's observations. Each call is detached from the request that started it, so a later request, also of
-//! the next leader, collects its value. Under a slow bundle, it is a [long call](crate::logic::long_calls). Times are
+//! the next leader, collects its value. Under a slow bundle, it is a [long call](eigenshift_engine_logic::long_calls). Times are
 //! monotonic.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use eigenshift_engine_authority::inquiry::Inquiry;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::long_calls::{CallKey, Finished, Limits, Stage};
+use eigenshift_engine_logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETIME, signed};
+use eigenshift_engine_logic::payloads::SEARCHED_BYTES;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{CallError, DEFAULT_CALL_TIME};
@@ -17,14 +22,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::gather::GATHER_TIMEOUT;
 use super::slots::Slots;
-use crate::authority::inquiry::Inquiry;
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::logic::long_calls::{CallKey, Finished, Limits, Stage};
-use crate::logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETIME, signed};
-use crate::logic::payloads::SEARCHED_BYTES;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::telemetry::counters::Counter;
 
 pub(super) const MAX_OBSERVATIONS: usize = 4096;
 /// Maximum number of ordinary calls that are queued or running.
@@ -41,12 +41,12 @@ fn record(
     query: &ObservationRequest,
     value: Result<Bytes, CallError>,
 ) -> Result<Bytes, RequestError> {
-    ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
-    ctx.findings.called(&query.trigger, query.bundle, value.as_ref().err());
+    ctx.counters().add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
+    ctx.diagnosis.findings.called(&query.trigger, query.bundle, value.as_ref().err());
     if value.is_err()
-        && let Some(text) = ctx.versions.types(query.bundle).request(&query.request, SEARCHED_BYTES)
+        && let Some(text) = ctx.versions().types(query.bundle).request(&query.request, SEARCHED_BYTES)
     {
-        ctx.findings.requests.put(query.trigger.clone(), text);
+        ctx.diagnosis.findings.requests.put(query.trigger.clone(), text);
     }
     ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), ctx.now());
     value.inspect_err(|error| ctx.suspect_observe(query, error)).map_err(|error| match error {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{AskError, Group, Refusal};
+use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_env::coalescer::Coalescer;
 use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, SignedResponse, TaskIndex, frame};
 use futures::FutureExt;
@@ -16,8 +18,6 @@ use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::RequestCode;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
-use crate::telemetry::answers::Answers;
-use crate::telemetry::counters::Counter;
 
 /// Responses leave the signing guard together, so they need only a fraction of the usual linger.
 const LINGER_DIVISOR: u32 = 8;
@@ -88,7 +88,7 @@ impl ResponseSender {
                     self.answers.delivered(task, Some(&why.to_string()));
                     let reached = !matches!(why, DeliveryError::Unreachable { .. });
                     self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
-                    ctx.counters.add(Counter::ResponseUndelivered, "will-retry");
+                    ctx.counters().add(Counter::ResponseUndelivered, "will-retry");
                     tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
                     backoff.next_delay()
                 }

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_authority::refusal::{NoResponse, call_failed};
+use eigenshift_engine_logic::long_calls::{CallKey, Finished, Ticket};
+use eigenshift_engine_logic::signer::SignError;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
 use super::Responder;
-use crate::authority::refusal::{NoResponse, call_failed};
 use crate::bundles::failures;
-use crate::logic::long_calls::{CallKey, Finished, Ticket};
-use crate::logic::signer::SignError;
 
 impl Responder {
     /// Waits for the call of an attempt that reached this node at `arrived`, and reports a failure.
@@ -51,7 +51,7 @@ impl Responder {
     /// Drops a result once the signing guard holds it, or if it can never be signed.
     pub(super) fn settle_long_call(&self, task: &Task, error: Option<&SignError>) {
         let calls = &self.ctx.long_calls;
-        let key = CallKey::of_task(task);
+        let key = CallKey::of_response(&task.trigger, &task.spec);
         match error {
             None => calls.forget(&key),
             Some(SignError::Guard(_)) => {}

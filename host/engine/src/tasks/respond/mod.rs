@@ -17,23 +17,25 @@ pub(crate) mod repeats;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::refusal::{Blocker, NoResponse, Unsigned, call_failed};
+use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::findings::{Fault, Step};
+use eigenshift_engine_logic::Callbacks;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{NodeId, keccak256};
 use tokio::sync::watch;
 
-use crate::authority::refusal::Unsigned;
-use crate::authority::refusal::{NoResponse, call_failed};
 use crate::bundles::Bundles;
 use crate::context::AvsContext;
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::{Fault, Step};
 use crate::health::rules::{Evidence, Verdict};
-use crate::logic::Callbacks;
-use crate::signing::guard::blocked::Blocker;
 use crate::tasks::duties::Destination;
 use crate::tasks::observe::service::ObservationService;
 use crate::tasks::respond::deliver::ResponseSender;
@@ -43,10 +45,6 @@ use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
-use crate::telemetry::answers::Answers;
-use crate::telemetry::counters::Counter;
-use eigenshift_ledger::queue::QuestionId;
-use eigenshift_types::logic::CallError;
 
 /// The delays before the further calls of a plugin that has trapped or exceeded a limit. The failure may depend on data
 /// that changes, but each call may cost a web request, so the attempt gets no more calls than these.
@@ -82,7 +80,7 @@ impl Responder {
         let mut failures = 0;
         let mut has_repeated = false;
         let signed = loop {
-            let mut unlocks = ctx.guard.unlocks();
+            let mut unlocks = ctx.authority.guard().unlocks();
             destination.mark_unchanged();
             let prepared = Box::pin(self.prepare(&task, creator)).await;
             let has_failed = matches!(prepared, Err(Unsigned::PluginFailed(_) | Unsigned::WorkFailed(_)));
@@ -130,7 +128,7 @@ impl Responder {
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
         let fingerprint = keccak256(signed.iter().map(|response| response.digest.0).collect::<Vec<_>>().as_flattened());
-        ctx.findings.signed(&task.trigger, task.spec.bundle_digest, fingerprint, ctx.now());
+        ctx.diagnosis.findings.signed(&task.trigger, task.spec.bundle_digest, fingerprint, ctx.now());
         self.audit.signed(&task);
         let deliveries = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
         futures::future::join_all(deliveries).await;
@@ -163,7 +161,7 @@ impl Responder {
     fn note_result(&self, task: &Task, error: Option<&CallError>) {
         let ctx = &self.ctx;
         let bundle = task.spec.bundle_digest;
-        ctx.findings.called(&task.trigger, bundle, error);
+        ctx.diagnosis.findings.called(&task.trigger, bundle, error);
         // An overloaded node has not tried yet.
         ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
     }
@@ -178,8 +176,8 @@ impl Responder {
         let ctx = &self.ctx;
         let text = format!("{blocker}: {}", blocker.remedy(ctx.ledger.read(|state| state.bundle)));
         self.answers.missing(task.spec.index, &text);
-        if ctx.guard.blocked.note(task, blocker) {
-            ctx.counters.add(Counter::NoAnswer, "will-retry");
+        if ctx.refusals.blocked.note(task, blocker) {
+            ctx.counters().add(Counter::NoAnswer, "will-retry");
             tracing::warn!(task = task.spec.index, "no response: {text}");
         }
     }
@@ -194,7 +192,8 @@ impl Responder {
         if is_past_deadline(ctx, task) {
             return Err(NoResponse::never("the question's deadline has passed"));
         }
-        let note = |error: &CallError| ctx.findings.called(&task.trigger, task.spec.bundle_digest, Some(error));
+        let note =
+            |error: &CallError| ctx.diagnosis.findings.called(&task.trigger, task.spec.bundle_digest, Some(error));
         if is_answered(logic, &ctx.task(&task.spec), head.block).await.inspect_err(note).map_err(call_failed)? {
             (self.suggest_closing)(id);
             return Err(NoResponse::Answered);
@@ -230,9 +229,9 @@ impl Responder {
             NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
         };
         let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
-        ctx.counters.add(Counter::NoAnswer, if is_final { "given-up" } else { "will-retry" });
+        ctx.counters().add(Counter::NoAnswer, if is_final { "given-up" } else { "will-retry" });
         self.answers.missing(index, &text);
-        ctx.findings.failed(&task.trigger, bundle, Step::Check, Fault::new(cause, &text));
+        ctx.diagnosis.findings.failed(&task.trigger, bundle, Step::Check, Fault::new(cause, &text));
         if should_warn {
             tracing::warn!(task = index, "no response: {text}");
         } else {

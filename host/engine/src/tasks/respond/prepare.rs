@@ -1,5 +1,9 @@
-//! Gets this operator's responses to one attempt from the [authority](crate::authority), unless the ledger gives a reason to refuse.
+//! Gets this operator's responses to one attempt from the [authority](eigenshift_engine_authority), unless the ledger gives a reason to refuse.
 
+use eigenshift_engine_authority::attempt::{Action, Attempt, Repeat, Signed};
+use eigenshift_engine_authority::refusal::{Blocker, NoResponse, Unsigned};
+use eigenshift_engine_diagnosis::findings::Step;
+use eigenshift_engine_logic::signer::SignError;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
@@ -9,12 +13,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, try_join};
 
 use super::Responder;
-use crate::authority::attempt::{Action, Attempt, Repeat, Signed};
-use crate::authority::refusal::{NoResponse, Unsigned};
 use crate::bundles::failures;
-use crate::diagnosis::findings::Step;
-use crate::logic::signer::SignError;
-use crate::signing::guard::blocked::Blocker;
 use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::view::ClusterView;
@@ -30,8 +29,9 @@ impl Responder {
         let attempt = ctx.authority.attempt(&candidate, &cluster).await?;
         let node = ctx.identity.node;
         let has_lost_guard = ctx.ledger.read(|state| {
-            let is_older = |id: QuestionId| predates_guard(state, ctx.guard.created_at_block, id.position.block);
-            has_lost_guard(state, node, ctx.guard.predecessor, task.first_created_at)
+            let is_older =
+                |id: QuestionId| predates_guard(state, ctx.authority.guard().created_at_block, id.position.block);
+            has_lost_guard(state, node, ctx.authority.guard().predecessor, task.first_created_at)
                 || task.question_id().is_some_and(is_older)
         });
         let signed = match attempt.action() {
@@ -52,9 +52,9 @@ impl Responder {
         let active = ctx.ledger.read(|state| state.bundle);
         let old_bundle = Some(attempt.signed_under()).filter(|bundle| *bundle != active);
         if let Some(bundle) = old_bundle.filter(|_| attempt.action() == Action::Repeat) {
-            ctx.guard.blocked.note(task, Blocker::OldAnswer(bundle));
+            ctx.refusals.blocked.note(task, Blocker::OldAnswer(bundle));
         } else {
-            ctx.guard.blocked.clear(task.spec.index);
+            ctx.refusals.blocked.clear(task.spec.index);
         }
         attempt.trace(&signed, has_lost_guard);
         Ok(signed.0)
@@ -63,12 +63,17 @@ impl Responder {
     /// The digests that a node without its former guard may sign. Only a batch needs more signatures for them.
     fn certified_digests(&self, task: &Task) -> Result<Vec<B256>, Unsigned> {
         self.ctx.ledger.read(|state| {
-            if state.sets.get(&task.spec.set_digest).is_some_and(|set| set.by_address(self.ctx.account).is_none()) {
+            if state
+                .sets
+                .get(&task.spec.set_digest)
+                .is_some_and(|set| set.by_address(self.ctx.authority.account()).is_none())
+            {
                 return Err(NoResponse::never("this operator has no stake in the task's quorums").into());
             }
             // Unless the former node is among the signers, it may have signed another answer.
             let set = state.sets.get(&task.spec.set_digest);
-            let own = set.and_then(|set| set.operators.iter().position(|record| record.address == self.ctx.account));
+            let own = set
+                .and_then(|set| set.operators.iter().position(|record| record.address == self.ctx.authority.account()));
             let has_signed = |task: &&Task| {
                 own.is_some_and(|own| task.certificates.values().all(|known| known.signers.contains(own)))
             };
@@ -105,7 +110,7 @@ impl Responder {
             checked => checked?,
         };
         is_open.transpose()?;
-        ctx.findings.succeeded(&task.trigger, Step::Check);
+        ctx.diagnosis.findings.succeeded(&task.trigger, Step::Check);
         let is_long = Attempt::needs_long_call(logic.as_ref());
         let time_left = || ctx.time_left(&task.trigger, task.spec.reference_time);
         let draft = warrant.only(certified).answer(&ctx.long_calls, time_left).await.map_err(Unsigned::Pending)?;

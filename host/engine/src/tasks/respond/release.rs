@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::long_calls::store::{ResultStore, SavedResults};
+use eigenshift_engine_logic::long_calls::{CallKey, Demand, Limits};
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::{B256, CollectTree};
 
 use crate::context::AvsContext;
-use crate::logic::long_calls::store::{ResultStore, SavedResults};
-use crate::logic::long_calls::{CallKey, Demand, Limits};
 
 const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -22,8 +22,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
             ctx.long_calls.wait_for_calls().await;
         }
         ctx.env.clock.sleep(REVIEW_INTERVAL).await;
-        let limits_of = |digest: B256| Some((digest, Limits::of(ctx.versions.get(digest)?.as_ref())));
-        let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect_tree();
+        let limits_of = |digest: B256| Some((digest, Limits::of(ctx.versions().get(digest)?.as_ref())));
+        let limits: BTreeMap<B256, Limits> = ctx.versions().digests().into_iter().filter_map(limits_of).collect_tree();
         ctx.ledger.read(|state| ctx.long_calls.review(&limits, |key| demand(state, key)));
         let results = ctx.long_calls.results();
         if results == saved && !is_failing {
@@ -83,7 +83,7 @@ mod tests {
         let mut state = sim.state().clone();
         let task = state.tasks.get_mut(&0).unwrap();
         task.trigger = eigenshift_ledger::TriggerId::Request { key: String::new() };
-        let key = CallKey::of_task(task);
+        let key = CallKey::of_response(&task.trigger, &task.spec);
         assert_eq!(demand(&state, &key), Demand::Needed);
         state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(Outcome::Expired);
         assert_eq!(demand(&state, &key), Demand::Gone);

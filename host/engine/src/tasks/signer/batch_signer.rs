@@ -1,15 +1,15 @@
-//! Every member's part in a batch: limits the aggregators' requests, and passes them to the [authority](crate::authority::batch).
+//! Every member's part in a batch: limits the aggregators' requests, and passes them to the [authority](eigenshift_engine_authority::batch).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::batch::{BatchRefusal, Entry};
 use eigenshift_ledger::State;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_types::{CollectTree, NodeId};
 use parking_lot::Mutex;
 
-use crate::authority::batch::{BatchRefusal, Entry};
 use crate::context::AvsContext;
 use crate::peers::bodies::{BatchEntry, BatchReply};
 use crate::rpc::requests::{RequestCode, RequestError};

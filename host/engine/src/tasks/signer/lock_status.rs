@@ -1,11 +1,12 @@
 //! What this operator's signing guard allows for a question's next attempt.
 
+use eigenshift_engine_authority::guard::locks::Question;
+use eigenshift_engine_authority::guard::{GuardError, Owner};
 use eigenshift_ledger::{Member, State, Task};
 use eigenshift_types::{B256, Certificate, NodeId};
 
 use crate::context::AvsContext;
-use crate::signing::guard::locks::Question;
-use crate::signing::guard::{GuardError, Owner};
+use crate::context::claims::guarded_question;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockStatus {
@@ -22,9 +23,9 @@ pub(crate) struct LockStatus {
 
 /// `task` is the question's latest attempt.
 pub(crate) async fn lock_status(ctx: &AvsContext, task: &Task) -> Result<LockStatus, GuardError> {
-    let guard = ctx.guard.clone();
-    let question = Question::of(task);
-    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.unwrap_or(Err(GuardError::Closed))?;
+    let guard = ctx.authority.guard().clone();
+    let question = guarded_question(task);
+    let stored = ctx.pools.io.run(move || guard.stored(&question)).await.unwrap_or(Err(GuardError::Closed))?;
     let active = ctx.ledger.read(|state| state.bundle);
     let is_own = |certificate: &Certificate| stored.responses.iter().any(|own| own.digest == certificate.digest);
     let has_old_certificate = stored.permit.bundle == Some(active) && !task.certificates.values().all(is_own);

@@ -1,14 +1,14 @@
 //! Assesses events using this node's own RPC endpoint and plugin.
 
+use eigenshift_engine_logic::triggers::plan_event;
+use eigenshift_engine_logic::{Callbacks, catch_panic};
+use eigenshift_engine_reads::feed::Event;
 use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
 use eigenshift_types::{BlockRef, TaskIndex};
 
-use crate::chain::feed::Event;
 use crate::context::AvsContext;
-use crate::logic::triggers::plan_event;
-use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::feeds::feeds;
 
@@ -30,7 +30,7 @@ pub(crate) enum Assessment {
 /// Returns an event if this node's RPC endpoint has it and it matches the active plugin's filters.
 pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<Event>, StepError> {
     let feeds = feeds(ctx).await?;
-    let event = ctx.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?;
+    let event = ctx.reads.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?;
     Ok(event.filter(|event| event.is_selected(&feeds)))
 }
 

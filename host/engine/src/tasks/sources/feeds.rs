@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eigenshift_chain::source::SourceChain;
+use eigenshift_engine_logic::{Callbacks, triggers};
+use eigenshift_engine_reads::feed::Feed;
 use eigenshift_types::CollectTree;
 use eigenshift_types::logic::CallError;
 use futures::future::join_all;
 
-use crate::chain::feed::Feed;
 use crate::context::AvsContext;
-use crate::logic::{Callbacks, triggers};
 use crate::tasks::errors::StepError;
 
 /// The feed of one chain, if it has filters. `chain_id` is none for the AVS's own chain.

@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use eigenshift_chain::Error;
 use eigenshift_chain::pace::Pace;
+use eigenshift_engine_logic::triggers::{
+    MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, Period, counts_blocks, name_of, schedule_of, slot_number,
+};
+use eigenshift_engine_logic::{Schedule, catch_panic};
+use eigenshift_engine_reads::confirmed::MAX_ENDPOINT_LAG;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::BlockRef;
 use eigenshift_types::duration::millis;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 
-use crate::chain::confirmed::MAX_ENDPOINT_LAG;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
-use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, counts_blocks, name_of, schedule_of, slot_number};
-use crate::logic::{Schedule, catch_panic};
 
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,9 +111,9 @@ impl Progress {
 
     /// The latest start of a slot for which an honest leader can have created a task by now.
     pub fn horizon(&self, schedule: &Schedule) -> u64 {
-        match schedule {
-            Schedule::Cron { .. } => self.unix_ms.unwrap_or(u64::MAX).saturating_add(MAX_EARLY_MS),
-            Schedule::Blocks { .. } => self.head.saturating_add(MAX_ENDPOINT_LAG.blocks(self.pace)),
+        match Period::of(schedule) {
+            Period::Cron(_) => self.unix_ms.unwrap_or(u64::MAX).saturating_add(MAX_EARLY_MS),
+            Period::Blocks(_) => self.head.saturating_add(MAX_ENDPOINT_LAG.blocks(self.pace)),
         }
     }
 
@@ -125,8 +127,8 @@ impl Progress {
     pub fn due_slot(&self, state: &State, schedule: &Schedule) -> Option<Slot> {
         let name = name_of(schedule).to_owned();
         let last_used = self.last_used(state, schedule);
-        let slot = match schedule {
-            Schedule::Cron { schedule, .. } => {
+        let slot = match Period::of(schedule) {
+            Period::Cron(schedule) => {
                 let now = self.unix_ms?;
                 let number = schedule.last_firing(now / 1000)?;
                 let start = number.saturating_mul(1000);
@@ -138,8 +140,8 @@ impl Progress {
                 }
                 Slot { name, number, start, ready_block: None }
             }
-            Schedule::Blocks { every, .. } => {
-                let number = self.ready_block?.checked_div(*every)?;
+            Period::Blocks(every) => {
+                let number = self.ready_block?.checked_div(every)?;
                 let start = number * every;
                 if start < state.cluster.as_ref()?.start_block.max(1) {
                     return None;

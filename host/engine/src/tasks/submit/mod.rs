@@ -13,6 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Error, SignedTransaction, revert};
+use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::failures::Failures;
+use eigenshift_engine_diagnosis::findings::{self, Fault};
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_outbox::spending::PaymentError;
+use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, TxStatus, Unpaid};
 use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
@@ -22,11 +30,6 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
-use crate::diagnosis::causes::Cause;
-use crate::diagnosis::findings::{self, Fault};
-use crate::logic::catch_panic;
-use crate::outbox::spending::PaymentError;
-use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, TxStatus, Unpaid};
 use crate::peers::approvals;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::certificates::proofs::certificates;
@@ -38,9 +41,6 @@ use crate::tasks::submit::submission::{
     BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, may_join_batch,
     next, step_after_offer, step_after_revert,
 };
-use crate::telemetry::answers::Answers;
-use crate::telemetry::counters::Counter;
-use crate::telemetry::failures::Failures;
 
 /// Ethereum's, which is the longest among the supported chains.
 const MAX_BLOCK_TIME: Duration = Duration::from_secs(12);
@@ -55,11 +55,6 @@ pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
 /// Whether a task runs a former bundle, and its next attempt could run the active one.
 pub(crate) fn is_outdated(ctx: &AvsContext, task: &Task) -> bool {
     ctx.ledger.read(|state| task.is_live() && task.spec.bundle_digest != state.bundle && is_disposable(state, task))
-}
-
-/// Whether this operator leaves a question to a later attempt, because it has wasted too many transactions on it.
-pub(crate) fn is_budget_spent(outbox: &Outbox, task: &Task) -> bool {
-    outbox.budgets.is_spent(task, outbox.ctx.now())
 }
 
 /// Whether the next block will come after the question's deadline. A transaction would then pass estimation, and revert.
@@ -173,7 +168,7 @@ impl Submission<'_> {
             if !std::mem::take(&mut self.has_pending) {
                 self.turn = None;
             }
-            failures.record(&self.ctx.counters, self.ctx.now(), &next);
+            failures.record(self.ctx.counters(), self.ctx.now(), &next);
             if let Err(SubmitError::Step(StepError::Plugin(error))) = &next {
                 self.note_fault(&task, Cause::of_call(error), error);
             }
@@ -190,7 +185,7 @@ impl Submission<'_> {
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
                 Ok(WakeUp::Retry) => backoff.next_delay(),
                 Err(_) => {
-                    self.ctx.counters.add(Counter::Submission, "will-retry");
+                    self.ctx.counters().add(Counter::Submission, "will-retry");
                     backoff.next_delay()
                 }
             };
@@ -208,7 +203,7 @@ impl Submission<'_> {
     /// Records why the answer is not sent, for the diagnosis.
     fn note_fault(&self, task: &Task, cause: Cause, why: impl ToString) {
         let fault = Fault::new(cause, &why.to_string());
-        self.ctx.findings.failed(&task.trigger, task.spec.bundle_digest, findings::Step::Submission, fault);
+        self.ctx.diagnosis.findings.failed(&task.trigger, task.spec.bundle_digest, findings::Step::Submission, fault);
     }
 
     /// Ends an attempt that a former bundle cannot submit. The next one keeps its certificates and intents.
@@ -242,7 +237,7 @@ impl Submission<'_> {
                 Step::RecordIntent { replaced: None, .. } if task.is_live() && is_last_block(self.ctx, task).await => {
                     Step::Wait(WakeUp::Block)
                 }
-                Step::RecordIntent { replaced: None, .. } | Step::Offer if is_budget_spent(self.outbox, task) => {
+                Step::RecordIntent { replaced: None, .. } | Step::Offer if self.outbox.is_budget_spent(task) => {
                     let reason = "its transactions pass estimation, but have no effect on chain";
                     self.note_fault(task, Cause::Revert, reason);
                     Step::Close(Outcome::Failed { reason: reason.to_owned() })
@@ -419,7 +414,7 @@ impl Submission<'_> {
                 self.has_pending = true;
                 self.state.reverted_since = None;
                 self.answers.submitted(index, None);
-                self.ctx.findings.succeeded(&task.trigger, findings::Step::Submission);
+                self.ctx.diagnosis.findings.succeeded(&task.trigger, findings::Step::Submission);
                 Ok(Step::Wait(WakeUp::Block))
             }
             Err(error) if is_batch && !error.is_transient() => {
@@ -516,7 +511,7 @@ impl Submission<'_> {
             let is_current = intent.assignment_epoch == task.assignment_epoch;
             if is_own && is_current {
                 failed += 1;
-                self.outbox.budgets.note_wasted(task, intent.nonce, self.ctx.now());
+                self.outbox.note_wasted(task, intent.nonce);
             }
         }
         Ok(presumed.unwrap_or(Receipts::Failed(failed)))

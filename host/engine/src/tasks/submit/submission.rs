@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_outbox::{PendingTx, ReplacedTx, TxStatus};
 use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::MAX_INTENTS;
 use eigenshift_ledger::{Phase, Task, TriggerId};
 use eigenshift_types::{B256, BlockRef, Outcome};
 
-use crate::outbox::{PendingTx, ReplacedTx, TxStatus};
 use crate::tasks::submit::batch::Batched;
 
 /// The aggregator fails a task after this many reverted transactions.

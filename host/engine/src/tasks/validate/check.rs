@@ -1,19 +1,19 @@
-//! Single checks of a task that the leader proposed, for the roles that sign nothing. The [authority](crate::authority) performs them.
+//! Single checks of a task that the leader proposed, for the roles that sign nothing. The [authority](eigenshift_engine_authority) performs them.
 
 use std::sync::Arc;
 
+use eigenshift_engine_authority::inquiry::Inquiry;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_authority::stakes::check_reorged_out;
+use eigenshift_engine_authority::trust::BARRED;
+use eigenshift_engine_logic::observed::ObservationRequest;
+use eigenshift_engine_logic::signer::DryRunSigner;
+use eigenshift_engine_logic::{Callbacks, answer};
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{CallError, NewTask, Signable};
 use eigenshift_types::{B256, BlockRef, OperatorSet, TaskSpec};
 
-use crate::authority::inquiry::Inquiry;
-use crate::authority::refusal::NoResponse;
-use crate::authority::stakes::check_reorged_out;
-use crate::authority::trust::BARRED;
 use crate::context::AvsContext;
-use crate::logic::observed::ObservationRequest;
-use crate::logic::signer::DryRunSigner;
-use crate::logic::{Callbacks, answer};
 use crate::rpc::requests::RequestError;
 use crate::tasks::validate::view::ClusterView;
 
@@ -21,10 +21,10 @@ use crate::tasks::validate::view::ClusterView;
 /// otherwise have a faulty version answer after its fix is active.
 pub(crate) fn check_not_barred(ctx: &AvsContext, bundle: B256) -> Result<(), NoResponse> {
     ctx.ledger.read(|state| {
-        if ctx.versions.is_barred(state, bundle) {
+        if ctx.is_barred(state, bundle) {
             return Err(NoResponse::never(BARRED));
         }
-        if bundle != state.bundle && !ctx.versions.allows_rollback.contains(&state.bundle) {
+        if bundle != state.bundle && ctx.versions().allows_rollback(state.bundle).is_none() {
             return Err(NoResponse::later("it has not fetched the active bundle, which may have `rollback = false`"));
         }
         Ok(())
@@ -33,9 +33,9 @@ pub(crate) fn check_not_barred(ctx: &AvsContext, bundle: B256) -> Result<(), NoR
 
 /// Checks that this operator has not signed a response under the same task index for another event that is still canonical.
 pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(), NoResponse> {
-    let guard = ctx.guard.clone();
+    let guard = ctx.authority.guard().clone();
     let index = spec.index;
-    let blocks = ctx.io_pool.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
+    let blocks = ctx.pools.io.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
     for block in blocks.map_err(NoResponse::later)?.into_iter().filter(|block| *block != spec.reference_block) {
         check_reorged_out(&*ctx.chain, block).await?;
     }

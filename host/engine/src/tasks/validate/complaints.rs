@@ -1,20 +1,20 @@
 //! Proposes complaints: ledger commands that report a fault which this node has detected. The ledger acts when a majority of the voters
 //! report the same fault.
 
+use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::state::{Complaints, Phase};
 use eigenshift_types::{NodeId, TaskIndex};
 
 use crate::context::AvsContext;
-use crate::telemetry::counters::Counter;
 
 /// Maximum number of retries for a complaint that does not appear in the Raft log.
 const MAX_RETRIES: u32 = 20;
 
 /// Proposes a complaint about the current leader or an aggregator.
 pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
-    ctx.counters.add(Counter::Complaint, "logged");
+    ctx.counters().add(Counter::Complaint, "logged");
     tracing::warn!(?task, "complaint: {evidence}");
     let ledger = ctx.ledger.clone();
     let own = ctx.identity.node;

@@ -1,4 +1,4 @@
-//! Passes the leader's tasks and requests to the [authority](crate::authority), and acts on what it finds.
+//! Passes the leader's tasks and requests to the [authority](eigenshift_engine_authority), and acts on what it finds.
 //!
 //! - [`view`]: the cluster as the authority sees it.
 //! - [`check`], [`origin`]: single checks, for the roles that sign nothing.

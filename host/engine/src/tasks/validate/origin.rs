@@ -1,15 +1,15 @@
-//! Has the [authority](crate::authority::origin) check that a task follows from its trigger, and adds the ledger's reasons to refuse it.
+//! Has the [authority](eigenshift_engine_authority::origin) check that a task follows from its trigger, and adds the ledger's reasons to refuse it.
 
 use std::sync::Arc;
 
+use eigenshift_engine_authority::candidate::Candidate;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::Callbacks;
+use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::{Task, TriggerId};
 
-use crate::authority::candidate::Candidate;
-use crate::authority::refusal::NoResponse;
-use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::logic::Callbacks;
 use crate::tasks::validate::view::ClusterView;
 
 pub(crate) struct OriginChecker {
@@ -36,7 +36,7 @@ impl OriginChecker {
 
     /// Whether this node has verified that `task` matches its event.
     pub(crate) fn has_verified(&self, task: &Task) -> bool {
-        self.ctx.authority.origins.has_verified(task.id())
+        self.ctx.authority.has_verified(task.id())
     }
 
     /// Checks that the plugin derives this task from the task's event.

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_consensus::AskError;
+use eigenshift_engine_authority::candidate::Cluster;
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::Callbacks;
+use eigenshift_engine_reads::delegations::Credential;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{ComplaintKind, Publication};
 use eigenshift_types::logic::{CallError, Trigger};
@@ -12,11 +16,7 @@ use eigenshift_types::{B256, BlockRef, NodeId, TaskIndex};
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
 
-use crate::authority::candidate::Cluster;
-use crate::authority::refusal::NoResponse;
-use crate::chain::delegations::Credential;
 use crate::context::AvsContext;
-use crate::logic::Callbacks;
 use crate::peers::{self, PeerError, messages};
 use crate::tasks::validate::complaints::complain;
 
@@ -45,7 +45,7 @@ impl<'a> ClusterView<'a> {
     async fn ask(&self, node: NodeId, id: &TriggerId) -> Result<Option<Trigger>, NoResponse> {
         let ctx = self.ctx;
         if node == ctx.identity.node {
-            return Ok(ctx.authority.origins.trigger(id));
+            return Ok(ctx.authority.own_trigger(id));
         }
         match peers::ask_within::<messages::Cause>(&ctx.group, node, id, ctx.timeouts.request).await {
             Ok(trigger) => Ok(trigger),

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::triggers::name_of;
+use eigenshift_engine_logic::{TaskSource, catch_panic};
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
@@ -23,8 +25,6 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::health::deadline::{Deadline, Excuse};
 use crate::health::rules::{self, Evidence, Work};
-use crate::logic::triggers::name_of;
-use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::standing::is_signed;
@@ -320,7 +320,7 @@ impl Audit {
                 let head = ctx.chain.heads().borrow().block;
                 let trigger = Trigger::Timer { name: timer.name.clone(), slot };
                 deadline = match catch_panic(source.on_trigger(head, &trigger)).await {
-                    Ok(TriggerPlan::Create(_)) if ctx.events_only => deadline.next(now),
+                    Ok(TriggerPlan::Create(_)) if ctx.authority.is_events_only() => deadline.next(now),
                     Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => {
                         self.report(work, deadline, Some(self.slot_excuse(&timer.name, 0)))
                     }
@@ -364,7 +364,7 @@ impl Audit {
         let head = ctx.chain.heads().borrow().block;
         let block = slot.block(ctx, true).await.ok()?.unwrap_or(head);
         let is_wanted = match catch_panic(source.on_trigger(block, &slot.trigger())).await {
-            Ok(TriggerPlan::Create(_)) => !ctx.events_only,
+            Ok(TriggerPlan::Create(_)) => !ctx.authority.is_events_only(),
             Ok(TriggerPlan::Transact(_)) => true,
             Err(error) if error.is_transient() => return None,
             _ => false,
@@ -418,7 +418,7 @@ impl Audit {
     /// may be smaller.
     fn is_busy_observing(&self, state: &State) -> bool {
         let ctx = &self.ctx;
-        let logic = ctx.versions.get(state.bundle).filter(|_| !ctx.observe_time(state.bundle).is_zero());
+        let logic = ctx.versions().get(state.bundle).filter(|_| !ctx.observe_time(state.bundle).is_zero());
         let Some(logic) = logic else { return false };
         let (running, queued) = ctx.long_calls.counts();
         let used = ctx.observed_triggers(state).len().max(running + queued);

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::{Callbacks, catch_panic};
+use eigenshift_engine_outbox::Outbox;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
@@ -11,9 +13,8 @@ use eigenshift_types::logic::{Blame, CallError, SubmissionDecision};
 use eigenshift_types::{NodeId, NodeSignature};
 use tokio::sync::Semaphore;
 
+use crate::context::AvsContext;
 use crate::context::blocks::is_far_ahead;
-use crate::logic::{Callbacks, catch_panic};
-use crate::outbox::Outbox;
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
@@ -23,7 +24,7 @@ use crate::tasks::create::standing::is_stalled;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
 use crate::tasks::submit::submission::{expires_soon, is_complete};
-use crate::tasks::submit::{is_budget_spent, is_disposable, is_outdated};
+use crate::tasks::submit::{is_disposable, is_outdated};
 use crate::tasks::validate::origin::OriginChecker;
 
 /// A voter may have first seen a task up to this much later than the leader did.
@@ -35,6 +36,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 const MAX_CHECKS: usize = 4;
 
 pub(crate) struct EndingApprover {
+    ctx: Arc<AvsContext>,
     outbox: Arc<Outbox>,
     origins: Arc<OriginChecker>,
     checks: Semaphore,
@@ -54,13 +56,13 @@ fn has_timed_out(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool 
 }
 
 impl EndingApprover {
-    pub fn new(outbox: Arc<Outbox>, origins: Arc<OriginChecker>) -> Self {
-        Self { outbox, origins, checks: Semaphore::new(MAX_CHECKS) }
+    pub fn new(ctx: Arc<AvsContext>, outbox: Arc<Outbox>, origins: Arc<OriginChecker>) -> Self {
+        Self { ctx, outbox, origins, checks: Semaphore::new(MAX_CHECKS) }
     }
 
     /// Approves ending a task if it has timed out, or if this node could not finish it either.
     pub async fn approve(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let (task, mut settings) = self.unsettled_task(from, id)?;
         settings.expiry = ctx.expiry_of(&task, settings.expiry);
         let head = ctx.chain.heads().borrow().block.number;
@@ -77,7 +79,7 @@ impl EndingApprover {
 
     /// Approves ending a task as answered if this node's own plugin and endpoint find the answer. No timeout replaces that.
     pub async fn approve_answered(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let (task, _) = self.unsettled_task(from, id)?;
         let _check = self.checks.acquire().await;
         let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
@@ -92,7 +94,7 @@ impl EndingApprover {
 
     /// Approves that another task takes a task's index if a reorg has dropped the task's block, or if the task is forged.
     pub async fn approve_replacement(&self, id: TaskId) -> Result<NodeSignature, RequestError> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let (index, _) = id;
         let task = ctx.ledger.read(|state| state.tasks.get(&index).filter(|task| task.id() == id).cloned());
         let task = task.ok_or_else(|| RequestError::not_now("this node has no such task"))?;
@@ -101,7 +103,7 @@ impl EndingApprover {
     }
 
     fn unsettled_task(&self, from: NodeId, id: TaskId) -> Result<(Task, Settings), RequestError> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let known = ctx.ledger.read(|state| {
             let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
             Some((task.clone(), state.settings.clone()?))
@@ -116,7 +118,7 @@ impl EndingApprover {
     /// Whether the task has certificates, and all of them are valid.
     async fn is_certified(&self, task: &Task, logic: &dyn Callbacks) -> Result<bool, RequestError> {
         for certificate in task.certificates.values() {
-            let fault = certificate_fault(&self.outbox.ctx, logic, &task.trigger, &task.spec, certificate).await;
+            let fault = certificate_fault(&self.ctx, logic, &task.trigger, &task.spec, certificate).await;
             if fault?.is_some() {
                 return Ok(false);
             }
@@ -133,7 +135,7 @@ impl EndingApprover {
     }
 
     async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let newest = ctx.chain.head().await?;
         let head = newest.block;
         let reference = task.spec.reference_block;
@@ -154,7 +156,7 @@ impl EndingApprover {
         if !self.is_certified(task, logic.as_ref()).await? {
             return Ok(false);
         }
-        if is_budget_spent(&self.outbox, task) && ctx.ledger.read(|state| is_disposable(state, task)) {
+        if self.outbox.is_budget_spent(task) && ctx.ledger.read(|state| is_disposable(state, task)) {
             return Ok(true);
         }
         let plugin_task = ctx.task(&task.spec);

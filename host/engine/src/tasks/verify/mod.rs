@@ -19,6 +19,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_logic::signer::DryRunSigner;
+use eigenshift_engine_logic::{Callbacks, answer};
+use eigenshift_engine_reads::confirmed::{MAX_ENDPOINT_LAG, final_number};
 use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
@@ -27,12 +31,8 @@ use eigenshift_types::{B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome
 use parking_lot::Mutex;
 use tracing::Instrument;
 
-use crate::authority::refusal::NoResponse;
-use crate::chain::confirmed::{MAX_ENDPOINT_LAG, final_number};
 use crate::context::AvsContext;
 use crate::leader::rotation;
-use crate::logic::signer::DryRunSigner;
-use crate::logic::{Callbacks, answer};
 use crate::replication::ledger::LedgerClient;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::submit::is_result_on_chain;
@@ -341,7 +341,7 @@ async fn contradicts_observations(
     spec: &TaskSpec,
     certificate: &Certificate,
 ) -> bool {
-    let position = |state: &State| state.sets.get(&spec.set_digest)?.position(ctx.operator_id);
+    let position = |state: &State| state.sets.get(&spec.set_digest)?.position(ctx.authority.operator_id());
     if logic.observer().is_none() || ctx.ledger.read(position).is_some_and(|own| certificate.signers.contains(own)) {
         return false;
     }
@@ -402,7 +402,7 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
 }
 
 async fn check_choice(ctx: Arc<AvsContext>, choice: Choice, set: OperatorSet) {
-    let Some(logic) = ctx.versions.get(choice.bundle) else { return };
+    let Some(logic) = ctx.versions().get(choice.bundle) else { return };
     let Some(rotation) = logic.rotation() else { return };
     // An error is inconclusive.
     if let Ok(false) = rotation::agrees(rotation, &choice, &set).await {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::counters::{Counter, LEDGER_FULL};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::Outcome;
@@ -11,11 +12,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::context::AvsContext;
-use crate::context::finality::FinalEnds;
+use crate::context::sightings::FinalEnds;
 use crate::health::deadline::Deadline;
 use crate::health::rules::Work;
 use crate::tasks::verify::audit::Audit;
-use crate::telemetry::counters::{Counter, LEDGER_FULL};
 
 /// How long a check or a complaint delays the report. That is enough to replace a leader that censors complaints. A
 /// complaint that no majority shares must not stop eviction forever.
@@ -53,13 +53,13 @@ impl Progress {
         if !is_idle || !ctx.ledger.read(|state| state.awaits_verification(node)) {
             return;
         }
-        let FinalEnds { ends: mut final_ends, is_held } = *ctx.final_answers.ends.lock();
+        let FinalEnds { ends: mut final_ends, is_held } = *ctx.sightings.final_ends.lock();
         let reported = ctx.ledger.read(|state| state.verified_by(node));
         if is_held && final_ends >= reported && ctx.now() >= self.next_crowding_check {
             self.next_crowding_check = ctx.now() + REPORT_INTERVAL;
             if ctx.ledger.read(|state| state.is_crowded_since(final_ends)) {
                 final_ends = ends;
-                ctx.counters.add(Counter::EarlyEviction, LEDGER_FULL);
+                ctx.counters().add(Counter::EarlyEviction, LEDGER_FULL);
                 tracing::warn!("the ledger is crowded, so tasks may be evicted before their answers are final");
             }
         }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_reads::feed::Event;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::group::MAX_GROUP_COMMANDS;
 use eigenshift_ledger::queue::QuestionId;
 
 use super::{Events, NextStep, WaitingEvent};
-use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::questions::intake::MAX_RETRY_DELAY;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
@@ -128,7 +128,7 @@ impl Events {
         if let Some((first, _)) = group.drafts.first() {
             // If this node aggregates the group, its batch waits for the rest of the block.
             let rest = self.unread.iter().take_while(|event| event.id.block() == first.event.id.block());
-            rest.take(MAX_GROUP_COMMANDS).for_each(|event| ctx.events.note_seen(event.id));
+            rest.take(MAX_GROUP_COMMANDS).for_each(|event| ctx.reads.events.note_seen(event.id));
         }
         let commands: Vec<_> = group.drafts.iter().map(|(_, draft)| &draft.command).collect();
         let replies = Box::pin(ctx.ledger.propose_all(&commands)).await;

@@ -18,6 +18,10 @@ use std::time::Duration;
 
 use eigenshift_aggregation::contract_parts;
 use eigenshift_chain::{Error, batch, revert};
+use eigenshift_engine_authority::batch::statement;
+use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox};
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{ProcessError, SubmissionDecision};
@@ -25,18 +29,14 @@ use eigenshift_types::{Bytes, Certificate};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::authority::batch::statement;
 use crate::context::AvsContext;
 use crate::context::blocks::head_from;
-use crate::logic::catch_panic;
-use crate::outbox::{AllowedCall, IntentError, Outbox};
 use crate::peers::bodies::BatchEntry;
 use crate::tasks::certificates::proofs::{logic_digest, proof, with_proof};
 use crate::tasks::errors::StepError;
 use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::submit::intent_for;
 use crate::tasks::submit::submission::expires_soon;
-use crate::telemetry::counters::Counter;
 use plan::{Candidate, Limits, awaits_sibling, due_batches};
 use round::{Round, RoundResult};
 use suspension::Suspension;
@@ -175,6 +175,7 @@ impl Answer {
 }
 
 pub(crate) struct Batcher {
+    ctx: Arc<AvsContext>,
     outbox: Arc<Outbox>,
     pub signer: BatchSigner,
     /// Lock order: take this lock inside a ledger read, or while holding no other lock.
@@ -187,10 +188,11 @@ pub(crate) struct Batcher {
 }
 
 impl Batcher {
-    pub fn new(outbox: Arc<Outbox>, signer: BatchSigner) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, outbox: Arc<Outbox>) -> Self {
         Self {
+            signer: BatchSigner::new(Arc::clone(&ctx)),
+            ctx,
             outbox,
-            signer,
             waiting: Mutex::default(),
             span: Mutex::default(),
             fallback: Mutex::default(),
@@ -200,7 +202,7 @@ impl Batcher {
 
     /// Says why answers go alone although the active bundle asks for batches.
     pub fn warning(&self) -> Option<String> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         ctx.active_logic()?.batch()?;
         let why = ctx.setting(blocker).map(str::to_owned);
         let why = why.or_else(|| self.fallback.lock().as_ref().map(ToString::to_string))?;
@@ -208,7 +210,7 @@ impl Batcher {
     }
 
     pub fn note_fallback(&self, why: Fallback) {
-        self.outbox.ctx.counters.add(Counter::Batch, why.code());
+        self.ctx.counters().add(Counter::Batch, why.code());
         if self.fallback.lock().replace(why.clone()).is_none_or(|before| before.code() != why.code()) {
             tracing::warn!("answers go on chain alone: {why}");
         }
@@ -216,23 +218,23 @@ impl Batcher {
 
     /// Whether a task's answer has no other to wait for, so that it need not be offered.
     pub fn is_lone(&self, task: &Task) -> bool {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         ctx.logic_of(&task.spec).is_some_and(|logic| logic.batches_by_block()) && {
-            let events = ctx.events.seen_in(task.spec.reference_block);
+            let events = ctx.reads.events.seen_in(task.spec.reference_block);
             !ctx.ledger.read(|state| awaits_sibling(state, task, &events, |_| false))
         }
     }
 
     /// Records that one of this node's batches was mined and reverted, and has left a question unanswered.
     pub fn note_revert(&self) {
-        if self.suspension.lock().start(self.outbox.ctx.now()) {
+        if self.suspension.lock().start(self.ctx.now()) {
             self.note_fallback(Fallback::Suspended);
         }
     }
 
     /// Offers a task's answer for a batch, and waits for the outcome. Cancelling the call withdraws an answer that still waits.
     pub async fn offer(self: &Arc<Self>, task: &Task) -> Batched {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let batching = ctx.logic_of(&task.spec).and_then(|logic| Some((logic.batch()?, logic.batches_by_block())));
         let Some((settings, is_by_block)) = batching else { return Batched::Alone };
         let wait = if is_by_block { SIBLING_TIMEOUT } else { settings.wait };
@@ -287,7 +289,7 @@ impl Batcher {
     }
 
     async fn span(&self) -> Result<u64, Fallback> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let cached = self.span.lock().filter(|(_, at)| ctx.now().saturating_sub(*at) < SPAN_LIFETIME);
         let span = match cached {
             Some((span, _)) => span,
@@ -308,7 +310,7 @@ impl Batcher {
         is_by_block: bool,
         sent: oneshot::Sender<()>,
     ) -> Result<Option<Answer>, Fallback> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let logic = ctx.logic_of(&task.spec).ok_or_else(|| Fallback::failed(StepError::BundleNotLoaded))?;
         let submission = logic.submission().ok_or(Fallback::UnsuitableCall)?;
         let certificates = task.certificates.values();
@@ -341,7 +343,7 @@ impl Batcher {
 
     /// Removes the batches that must leave now from the waiting answers.
     fn take_due(&self, limits: Limits) -> Vec<Vec<Answer>> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let now = ctx.now();
         let head = *ctx.chain.heads().borrow();
         ctx.ledger.read(|state| {
@@ -349,7 +351,7 @@ impl Batcher {
             waiting.retain(|answer| answer.is_current(state));
             let has_arrived = |task: &Task| waiting.iter().any(|answer| answer.task.id() == task.id());
             let is_block_complete =
-                |task: &Task| !awaits_sibling(state, task, &ctx.events.seen_in(task.spec.reference_block), has_arrived);
+                |task: &Task| !awaits_sibling(state, task, &ctx.reads.events.seen_in(task.spec.reference_block), has_arrived);
             let is_due = |Answer { task, waits_until, is_by_block, .. }: &Answer| {
                 let expiry = state.settings.as_ref().map(|settings| ctx.expiry_of(task, settings.expiry));
                 now >= *waits_until
@@ -382,7 +384,7 @@ impl Batcher {
             match self.try_send(&mut answers).await {
                 Ok(false) => {}
                 Ok(true) => {
-                    self.outbox.ctx.counters.add(Counter::Batch, "sent");
+                    self.ctx.counters().add(Counter::Batch, "sent");
                     *self.fallback.lock() = None;
                     for answer in answers {
                         // The worker may have been cancelled.
@@ -391,7 +393,7 @@ impl Batcher {
                 }
                 Err(_) if self.outbox.funds.is_over_fee_limit() => {}
                 Err(Fallback::TooMuchGas(_) | Fallback::OutOfGas) if answers.len() > 2 => {
-                    self.outbox.ctx.counters.add(Counter::Batch, "split");
+                    self.ctx.counters().add(Counter::Batch, "split");
                     let newer = answers.split_off(answers.len() / 2);
                     batches.extend([newer, answers]);
                 }
@@ -404,7 +406,7 @@ impl Batcher {
     /// false if fewer than two are left.
     async fn try_send(&self, answers: &mut Vec<Answer>) -> Result<bool, Fallback> {
         let Some(signed) = self.sign(answers).await? else { return Ok(false) };
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         let mut heads = ctx.chain.heads();
         heads.mark_unchanged();
         match self.record_and_send(answers, signed.clone()).await {
@@ -427,7 +429,7 @@ impl Batcher {
         answers: &mut Vec<Answer>,
         (statement, proof): SignedBatch,
     ) -> Result<bool, IntentError> {
-        self.outbox.ctx.ledger.read(|state| answers.retain(|answer| answer.is_current(state)));
+        self.ctx.ledger.read(|state| answers.retain(|answer| answer.is_current(state)));
         let Some(first) = answers.first() else { return Ok(false) };
         let calls = answers.iter().map(|answer| &answer.call);
         let call = AllowedCall::batch(statement, &first.task.spec.quorums.numbers, proof, calls);
@@ -437,7 +439,7 @@ impl Batcher {
 
     /// Collects the operators' signatures. `None` if fewer than two answers are left.
     async fn sign(&self, answers: &mut Vec<Answer>) -> Result<Option<SignedBatch>, Fallback> {
-        let ctx = &self.outbox.ctx;
+        let ctx = &self.ctx;
         for _ in 0..2 {
             let [_, .., newest] = answers.as_slice() else { return Ok(None) };
             let task = &newest.task;
@@ -454,7 +456,7 @@ impl Batcher {
             let (signers, signature) = match round.run(&entries, digest).await {
                 RoundResult::Signed { signers, signature } => (signers, signature),
                 RoundResult::Without(tasks) => {
-                    ctx.counters.add(Counter::Batch, "shrunk");
+                    ctx.counters().add(Counter::Batch, "shrunk");
                     answers.retain(|answer| !tasks.contains(&answer.task.spec.index));
                     continue;
                 }
@@ -463,7 +465,7 @@ impl Batcher {
             let of_task = task.certificates.values().next().ok_or(Fallback::UnsuitableCall)?;
             let certificate = Certificate { digest, signers, signature, ..of_task.clone() };
             let quorums = task.spec.quorums.clone();
-            let parts = ctx.bls_pool.run(move || contract_parts(&round.operators, &quorums, &certificate)).await;
+            let parts = ctx.pools.bls.run(move || contract_parts(&round.operators, &quorums, &certificate)).await;
             let parts = parts.map_err(Fallback::failed)?.map_err(Fallback::failed)?;
             let proof = proof(ctx, &task.spec, parts, message).await.map_err(Fallback::failed)?;
             return Ok(Some((statement, proof)));

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_engine_authority::batch::committee;
 use eigenshift_ledger::queue::{Intake, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{TaskIndex, TaskSpec};
 
-use crate::authority::batch::committee;
 use crate::tasks::signer::batch_signer::MAX_DIGESTS;
 
 /// Limit for the calldata of a batch's calls. Geth refuses transactions above 128 KiB, and the digests and the proof need space too.

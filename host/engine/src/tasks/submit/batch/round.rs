@@ -51,9 +51,9 @@ impl<'a> Round<'a> {
     pub async fn new(signer: &'a BatchSigner, spec: &TaskSpec) -> Result<Self, StepError> {
         let ctx = Arc::clone(&signer.ctx);
         let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
-        let operators = signer.ctx.bls_pool.run(move || ctx.operator_sets.decoded(&set?)).await?;
+        let operators = signer.ctx.pools.bls.run(move || ctx.reads.operator_sets.decoded(&set?)).await?;
         let operators = operators.ok_or(StepError::CertificateMismatch)?;
-        let quorums = signer.ctx.authority.pins.certifying(&spec.quorums);
+        let quorums = signer.ctx.authority.pins().certifying(&spec.quorums);
         let quorums = TaskQuorums::resolve(&operators, &quorums).map_err(|_| StepError::CertificateMismatch)?;
         Ok(Self { signer, operators, quorums, bundle: spec.bundle_digest })
     }
@@ -164,7 +164,7 @@ impl<'a> Round<'a> {
                     let signature = Signature::decode(operators.scheme(), &bytes).ok()?;
                     eigenshift_bls::any::verify(key, digest, &signature).then_some(signature)
                 };
-                ctx.bls_pool.run(verify).await.ok().flatten().map_or(Vote::Missing, Vote::Signed)
+                ctx.pools.bls.run(verify).await.ok().flatten().map_or(Vote::Missing, Vote::Signed)
             }
             Some(BatchReply::Lacks(tasks)) => {
                 let listed = entries.iter().map(|entry| entry.task.0);
@@ -181,7 +181,7 @@ impl<'a> Round<'a> {
             |(position, signature)| Some((signature, self.quorums.multiplicity(self.operators.get(position)?)));
         let weighted: Vec<(Signature, u64)> = signatures.into_iter().filter_map(weighted).collect();
         let scheme = self.operators.scheme();
-        let combined = self.signer.ctx.bls_pool.run(move || scheme.combine(weighted)).await;
+        let combined = self.signer.ctx.pools.bls.run(move || scheme.combine(weighted)).await;
         combined.map_or(RoundResult::Failed, |signature| RoundResult::Signed { signers, signature })
     }
 }
