@@ -56,6 +56,7 @@ mod entry;
 pub mod failure;
 pub mod group;
 mod health;
+mod invariants;
 pub mod machine;
 mod prepare;
 pub mod publishers;

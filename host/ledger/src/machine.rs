@@ -8,6 +8,7 @@ use crate::apply;
 pub use crate::cache::Cache;
 use crate::cache::certificate_id;
 pub use crate::entry::{Halt, LedgerEntry, Payload};
+use crate::invariants::violation;
 use crate::prepare;
 use crate::reply::Reply;
 use crate::settings::Settings;
@@ -41,6 +42,8 @@ pub struct Machine {
     state: State,
     cache: Cache,
     halted: Option<Halt>,
+    /// Whether the last snapshot violated an invariant, as a forged one may. Only debug builds check that.
+    is_forged: bool,
 }
 
 impl Machine {
@@ -99,6 +102,7 @@ impl Machine {
         if let Some(halt) = &self.halted {
             return halt.into();
         }
+        let ends = self.state.ends;
         match apply::entry(&mut self.state, &mut self.cache, entry) {
             Ok(reply) => {
                 if let (Payload::Command(bytes), Reply::Accepted(_)) = (&entry.payload, &reply) {
@@ -114,6 +118,13 @@ impl Machine {
                     self.state.digests.clear();
                     self.cache.prune(&self.state);
                 }
+                debug_assert!(self.state.ends >= ends, "entry {} lowers the count of ended tasks", entry.index);
+                debug_assert_eq!(
+                    violation(&self.state).filter(|_| !self.is_forged),
+                    None,
+                    "after entry {}",
+                    entry.index
+                );
                 reply
             }
             Err(halt) => {
@@ -143,6 +154,7 @@ impl Machine {
         if let Some(what) = state.settings.as_ref().and_then(Settings::unknown_rules) {
             return Err(RestoreError::UnknownRules(what));
         }
+        self.is_forged = cfg!(debug_assertions) && violation(&state).is_some();
         self.state = state;
         self.cache = Cache::default();
         Ok(())

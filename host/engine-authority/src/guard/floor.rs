@@ -74,7 +74,8 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut deleted = 0;
         database.write(|write| {
-            let mut floor = self.floor(write, FLOOR_PREFIX)?;
+            let before = self.floor(write, FLOOR_PREFIX)?;
+            let mut floor = before;
             let mut flagged = self.floor(write, FLAGGED_FLOOR_PREFIX)?;
             let wanted_flagged = Floor { index: wanted.index | CLUSTER_INDEX_FLAG, block: 0 };
             let is_wanted =
@@ -114,6 +115,7 @@ impl Guard {
                 indices.contains(&index).then_some(())
             };
             while !indices.is_empty() && delete(write, false, &self.trigger_prefix(), is_old)? == MAX_DELETED {}
+            debug_assert!(floor.index >= before.index && floor.block >= before.block, "the floor falls");
             let mut table = write.open_table(SIGNED).map_err(storage)?;
             for (prefix, floor) in [(FLOOR_PREFIX, floor), (FLAGGED_FLOOR_PREFIX, flagged)] {
                 let record = frame::encode(VERSION, &floor);

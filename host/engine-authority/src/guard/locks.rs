@@ -134,7 +134,7 @@ impl Stored {
     }
 
     /// Whether the question was answered under another index or reference block.
-    pub fn has_moved(&self, question: &Question) -> bool {
+    pub(crate) fn has_moved(&self, question: &Question) -> bool {
         self.index.is_some_and(|index| index != question.task.index)
             || self.lock.as_ref().is_some_and(|lock| lock.reference_block != question.reference_block)
     }
@@ -259,6 +259,17 @@ impl Guard {
         let lock =
             Lock { index: question.task.index, reference_block: question.reference_block, bundle, messages, request };
         Ok((self.write_entry(write, question, Some(lock), Permit { answers_again: false, ..stored.permit })?, replaces))
+    }
+
+    /// The invariant of each write: the question is locked to the answer's index and messages, and its responses can be repeated.
+    pub(super) fn holds(&self, write: &WriteTransaction, answer: &Answer, responses: &[SignedResponse]) -> bool {
+        // A failing disk is reported by the commit.
+        let Ok(stored) = self.stored_in(write, &answer.question) else { return true };
+        let is_stored =
+            |new: &SignedResponse| stored.responses.iter().any(|own| (&own.key, own.digest) == (&new.key, new.digest));
+        stored.index == Some(answer.question.task.index)
+            && answer.messages.iter().all(|(key, message)| stored.message(key) == Some(*message))
+            && responses.iter().all(is_stored)
     }
 
     /// Releases 0.1 and 0.2 stored a response without its trigger, so it looks like the answer to another question. Binds such responses

@@ -303,6 +303,11 @@ impl Guard {
                 }
                 records.extend(self.add(write, task, responses, dropped, added)?);
                 records.extend(self.add_trigger(write, task, responses)?);
+                debug_assert!(
+                    answer.as_ref().is_none_or(|answer| self.holds(write, answer, responses)),
+                    "task {}",
+                    task.index
+                );
             }
             // The journal cannot express the deletions of a replacement, which therefore takes a full commit.
             Ok(replaced.is_empty().then_some(records))
