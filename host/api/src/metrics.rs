@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::{AvsStatus, Cause, MissCause, Party, StateStatus};
-use eigenshift_engine::times::{BOUNDS, Step};
+use eigenshift_engine::times::{BOUNDS, TimedStep};
 use eigenshift_engine::{AvsHandle, RequestTotals};
 use eigenshift_types::logic::{Usage, UsageTotals};
 use eigenshift_types::{Amount, CollectTree};
@@ -388,7 +388,7 @@ fn steps(encoder: &mut DescriptorEncoder<'_>, handles: &[AvsHandle]) -> fmt::Res
     let help = "Duration of a task's steps as seen by this node: certificate, transaction, confirmation";
     let mut metric = encoder.encode_descriptor("task_step_seconds", help, None, MetricType::Histogram)?;
     for avs in handles {
-        for (step, histogram) in Step::ALL.into_iter().zip(avs.steps()) {
+        for (step, histogram) in TimedStep::ALL.into_iter().zip(avs.steps()) {
             let labels = [("avs", avs.service().avs.to_string()), ("step", step.as_str().to_owned())];
             let bounds = BOUNDS.into_iter().chain([f64::INFINITY]);
             let buckets: Vec<(f64, u64)> = bounds.zip(histogram.buckets).collect();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use alloy_primitives::{B256, keccak256};
-use eigenshift_env::files::{read_bounded, without_bom};
+use eigenshift_env::files::{decode, read_bounded, read_text};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -186,7 +186,7 @@ fn has_hash(content: &[u8], hash: B256) -> bool {
     if keccak256(content) == hash {
         return true;
     }
-    let unix = String::from_utf8_lossy(without_bom(content)).replace("\r\n", "\n");
+    let Ok(unix) = decode(content).map(|text| text.replace("\r\n", "\n")) else { return false };
     keccak256(unix.replace('\n', "\r\n")) == hash || keccak256(unix) == hash
 }
 
@@ -195,5 +195,5 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     if !path.is_file() {
         return None;
     }
-    serde_json::from_slice(without_bom(&read_bounded(path, MAX_BUILD_INFO_BYTES).ok()?)).ok()
+    serde_json::from_str(&read_text(path, MAX_BUILD_INFO_BYTES).ok()?).ok()
 }

@@ -94,7 +94,7 @@ impl Artifact {
     }
 
     fn from_json(path: &Path, text: &str) -> Result<Self, FormatError> {
-        let json = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(FormatError::Json)?;
+        let json = serde_json::from_str(text).map_err(FormatError::Json)?;
         let mut contract = only_contract(json)?;
         let abi = contract.get_mut("abi").map(Value::take).ok_or(FormatError::NoAbi)?;
         check_words(&abi)?;

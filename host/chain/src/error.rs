@@ -2,6 +2,7 @@
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use eigenshift_env::http::HttpError;
+use eigenshift_types::Printable;
 
 use crate::revert::explain;
 
@@ -198,9 +199,9 @@ impl From<HttpError> for Error {
     }
 }
 
-/// Truncates untrusted text to 256 characters and replaces control characters, so that it is safe to log.
+/// Truncates untrusted text to 256 characters, and makes it safe to log.
 pub(crate) fn sanitize_message(text: &str) -> String {
-    text.chars().take(256).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    Printable::Blanked.prefix(text, 256)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`refunds`], [`rewards`]: what an operator earns, read from receipts and from EigenLayer's events.
 //! - [`networks`]: the known public chains, with their default terms and limits.
+//! - [`pages`]: read the events of a long range of blocks.
 //! - [`pace`]: a chain's measured block rate, and tolerances that follow it.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
@@ -36,7 +37,7 @@
 //! - No error, log line or `Debug` output shows an endpoint's access key: see [`RpcUrl`].
 //!
 //! # Not here
-//! Retries, and deciding when to replace a transaction (`eigenshift-engine`); curve arithmetic (`eigenshift-bls`); the meaning of a
+//! Retries, and deciding when to replace a transaction (`eigenshift-engine-outbox`); curve arithmetic (`eigenshift-bls`); the meaning of a
 //! contract's data (the AVS's plugin).
 
 #[doc(hidden)]
@@ -55,6 +56,7 @@ mod fees;
 mod logs;
 pub mod networks;
 pub mod pace;
+pub mod pages;
 pub mod refunds;
 pub mod registry;
 pub mod revert;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_env::Env;
-use eigenshift_env::files::{file_error, read_private};
+use eigenshift_env::files::{file_error, read_private_text};
 use eigenshift_service::config::{self, AvsConfig, Config, NodeConfig};
 use eigenshift_types::{AvsId, Bytes};
 use serde::Serialize;
@@ -109,8 +109,7 @@ impl NodeClient {
         if !path.exists() {
             return Err(file_error(&path, "there is no such file: the node creates it on its first start").into());
         }
-        let token = read_private(&path, MAX_TOKEN_BYTES)?;
-        let token = std::str::from_utf8(&token).map_err(|error| file_error(&path, error))?;
+        let token = read_private_text(&path, MAX_TOKEN_BYTES)?;
         let authorization = Zeroizing::new(format!("Bearer {}", token.trim()));
         Ok(AdminClient { http: self.http, base: format!("http://{admin}"), authorization })
     }

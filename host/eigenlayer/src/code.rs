@@ -8,7 +8,7 @@ use alloy_sol_types::abi::TokenSeq;
 use alloy_sol_types::{SolCall, SolType, SolValue, sol};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Error, TransactionRequest};
-use eigenshift_env::files::{FileError, file_error, read_bounded};
+use eigenshift_env::files::{FileError, file_error, read_text};
 
 use crate::DeployError;
 
@@ -28,7 +28,7 @@ pub struct Contracts(BTreeMap<String, String>);
 impl Contracts {
     /// Reads a JSON file with the creation code of each contract.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        serde_json::from_slice(&read_bounded(path, MAX_CONTRACTS_BYTES)?)
+        serde_json::from_str(&read_text(path, MAX_CONTRACTS_BYTES)?)
             .map(Self)
             .map_err(|error| file_error(path, format!("{error}: use the file that `cargo xtask eigenlayer` prints")))
     }

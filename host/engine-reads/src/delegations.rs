@@ -47,17 +47,10 @@ pub struct Credential {
 
 impl Credential {
     /// `None` unless the join is signed, and is for this cluster. The ledger has checked both, but it may be forged.
-    fn of(signed: &SignedJoin, service: &Service, cluster: ClusterId) -> Option<Self> {
+    pub fn of(signed: &SignedJoin, service: &Service, cluster: ClusterId) -> Option<Self> {
         let join = &signed.join;
         let signer = signed.signer().filter(|_| join.service == *service && join.cluster_id == cluster)?;
         Some(Self { operator: join.operator, key: join.node_key, signer, block: join.block.number })
-    }
-
-    /// A join of the same operator for each seed of a key, and block.
-    #[cfg(test)]
-    pub fn sample((seed, block): (u8, u64)) -> Self {
-        let key = eigenshift_types::NodeKey::from_seed(&[seed; 32]).public();
-        Self { operator: Address::ZERO, key, signer: Address::ZERO, block }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::pace::{Pace, Tolerance};
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::{Chain, Error, LogQuery, Receipt};
 use eigenshift_env::cache::Cache;
 use eigenshift_types::logic::EventFilter;
@@ -15,7 +16,7 @@ use super::feed::{Event, Feed};
 use super::pruned;
 use super::source_events::{self, SourceReader};
 
-/// Maximum block range of one query. It must exceed the [`Pager::overlap`].
+/// Maximum block range of one query. It must exceed the [`FeedPager::overlap`].
 const MAX_SPAN: Tolerance = Tolerance::new(MAX_SPAN_BLOCKS, Duration::from_secs(400));
 const MAX_SPAN_BLOCKS: u64 = 500;
 /// Enough for two of the largest batches.
@@ -47,8 +48,8 @@ pub struct Page {
 }
 
 /// Adapts the block range of a query to the density of events, down to a single block.
-pub struct Pager {
-    span: u64,
+pub struct FeedPager {
+    pager: Pager,
     max_span: Tolerance,
     source_reader: SourceReader,
     /// Set if the events are read only once, and a mistake is permanent: see [`LogQuery::bound`].
@@ -57,10 +58,10 @@ pub struct Pager {
     pub open_topics: Vec<B256>,
 }
 
-impl Default for Pager {
+impl Default for FeedPager {
     fn default() -> Self {
         Self {
-            span: MAX_SPAN_BLOCKS,
+            pager: Pager::new(MAX_SPAN_BLOCKS, u64::MAX),
             max_span: MAX_SPAN,
             source_reader: SourceReader::default(),
             bound: None,
@@ -69,34 +70,24 @@ impl Default for Pager {
     }
 }
 
-impl Pager {
-    /// Reads the first page of events from `from` through block `to`, which must not precede `from` and must be [readable](Feed::readable).
+impl FeedPager {
+    /// Reads the first page of events from `from` through block `to`, which must be [readable](Feed::readable).
     pub async fn read(&mut self, chain: &dyn Chain, feed: &Feed, from: Position, to: u64) -> Result<Page, Error> {
-        loop {
-            let last_block = to.min(from.block.saturating_add(self.span - 1));
-            let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
-            match self.read_blocks(chain, feed, from.block, last_block).await {
-                Ok(mut events) => {
-                    let bytes = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
-                    let max_span = self.max_span.blocks(chain.pace());
-                    self.span =
-                        next_span(self.span, max_span, bytes, events.iter().map(|event| event.id.position.block));
-                    events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
-                    return Ok(Page { events, last_block, last_pruned: None });
-                }
-                Err(Error::TooLarge { .. }) if last_block > from.block => self.span = half,
-                Err(error) => {
-                    // Endpoints have no common way to refuse a wide range. Some drop the connection.
-                    if !error.is_pruned_logs() {
-                        self.span = half;
-                    }
-                    return Err(error);
-                }
-            }
+        self.pager.walk(Direction::Forward, from.block, to);
+        while let Some((first_block, last_block)) = self.pager.page() {
+            let span = self.pager.span();
+            let read = self.read_blocks(chain, feed, first_block, last_block).await;
+            let Some(mut events) = self.pager.record(read)? else { continue };
+            let bytes = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
+            let max_span = self.max_span.blocks(chain.pace());
+            self.pager.resize(next_span(span, max_span, bytes, events.iter().map(|event| event.id.position.block)));
+            events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
+            return Ok(Page { events, last_block, last_pruned: None });
         }
+        Ok(Page { events: Vec::new(), last_block: to, last_pruned: None })
     }
 
-    /// Like [`Pager::read`], but skips pruned blocks. The caller must handle [`Page::last_pruned`].
+    /// Like [`FeedPager::read`], but skips pruned blocks. The caller must handle [`Page::last_pruned`].
     pub async fn read_retained(
         &mut self,
         chain: &dyn Chain,
@@ -134,7 +125,7 @@ impl Pager {
 
 /// Reads a short page from the block `from`, at most to the block `to`. None if the endpoints have pruned it.
 pub async fn probe(chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Option<Page>, Error> {
-    let mut pager = Pager { span: PROBE_SPAN_BLOCKS, ..Pager::default() };
+    let mut pager = FeedPager { pager: Pager::new(PROBE_SPAN_BLOCKS, u64::MAX), ..FeedPager::default() };
     unless_pruned(pager.read(chain, feed, Position::start_of(from), to).await)
 }
 
@@ -165,10 +156,10 @@ fn next_span(
 
 /// Reads several feeds as one. Its pages do not follow the chain's pace, because voters check the leader's pages with their own.
 #[derive(Default)]
-pub struct MergedPager(BTreeMap<Option<u64>, Pager>);
+pub struct MergedPager(BTreeMap<Option<u64>, FeedPager>);
 
 impl MergedPager {
-    /// Like [`Pager::read`], or with `skips_pruned` like [`Pager::read_retained`]. The page ends where the shortest
+    /// Like [`FeedPager::read`], or with `skips_pruned` like [`FeedPager::read_retained`]. The page ends where the shortest
     /// page of any feed does.
     pub async fn read(
         &mut self,
@@ -183,7 +174,7 @@ impl MergedPager {
         let mut events = Vec::new();
         for feed in feeds.iter().filter(|feed| !feed.is_empty()) {
             let max_span = Tolerance::new(MAX_SPAN_BLOCKS, Duration::ZERO);
-            let pager = self.0.entry(feed.chain_id()).or_insert_with(|| Pager { max_span, ..Pager::default() });
+            let pager = self.0.entry(feed.chain_id()).or_insert_with(|| FeedPager { max_span, ..FeedPager::default() });
             let page = if skips_pruned {
                 pager.read_retained(chain, feed, from, last_block).await?
             } else {
@@ -324,7 +315,7 @@ mod tests {
 
     #[test]
     fn the_overlap_of_a_fast_source_chain_is_bounded_in_its_own_blocks() {
-        let mut pager = Pager::default();
+        let mut pager = FeedPager::default();
         for (ratio, overlap) in [(0, OVERLAP), (1, OVERLAP), (6, 10), (48, 1), (120, 1)] {
             pager.source_reader.ratio = ratio;
             assert_eq!(pager.overlap(None), overlap);
@@ -339,7 +330,7 @@ mod tests {
             timestamp,
         };
         let pace = Some(Pace::between(header(0, 0), header(50, 10)));
-        assert_eq!(Pager::default().overlap(pace), 300);
+        assert_eq!(FeedPager::default().overlap(pace), 300);
         assert_eq!(MAX_SPAN.blocks(pace), 2_000);
     }
 }

@@ -20,7 +20,7 @@ pub struct Event {
 }
 
 impl Event {
-    pub(crate) const fn of_own_chain(log: EventLog) -> Self {
+    pub const fn of_own_chain(log: EventLog) -> Self {
         Self { id: QuestionId::of_event(&log), chain_id: None, log }
     }
 

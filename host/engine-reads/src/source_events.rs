@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::source::search::{boundary, header};
 use eigenshift_chain::{Chain, Error, Header, LogQuery};
@@ -74,21 +75,16 @@ async fn logs_between(
 ) -> Result<(Vec<EventLog>, u64), Error> {
     let Some(anchor) = source.anchor(last.timestamp).await? else { return Ok((Vec::new(), 0)) };
     let end = anchor.block.number;
-    let mut from = source.anchor(before.timestamp).await?.map_or(0, |anchor| anchor.block.number.saturating_add(1));
+    let from = source.anchor(before.timestamp).await?.map_or(0, |anchor| anchor.block.number.saturating_add(1));
     let blocks = end.saturating_add(1).saturating_sub(from);
-    let mut to = end;
+    let mut pager = Pager::new(blocks, blocks);
+    pager.walk(Direction::Forward, from, end);
     let mut logs = Vec::new();
-    while from <= end {
-        match source.chain().read_logs(&LogQuery::new(filters.to_vec(), from, to)).await {
-            // The caller cannot split one block of the AVS's chain.
-            Err(Error::TooLarge { .. }) if to > from && last.parent == before.block.hash => to = from + (to - from) / 2,
-            part => {
-                logs.extend(part?);
-                let Some(next) = to.checked_add(1) else { break };
-                from = next;
-                to = end;
-            }
-        }
+    while let Some((from, to)) = pager.page() {
+        let read = source.chain().read_logs(&LogQuery::new(filters.to_vec(), from, to)).await;
+        // The caller splits a longer range, but it cannot split one block of the AVS's chain.
+        let read = if last.parent == before.block.hash { read } else { Ok(read?) };
+        logs.extend(pager.record(read)?.into_iter().flatten());
     }
     // After a failover, the endpoint may be on another fork.
     if !source.chain().is_canonical(anchor.block).await? {

@@ -1,10 +1,11 @@
-//! Read files with a size limit, and read secrets into memory that is zeroised on drop.
+//! Reads a user's files with a size limit, decodes their text, and keeps secrets in memory that is zeroised on drop.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use encoding_rs::{DecoderResult, UTF_8};
 use zeroize::Zeroizing;
 
 /// A file is missing, unreadable or has invalid content.
@@ -50,46 +51,45 @@ pub fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     Ok(bytes)
 }
 
-/// Reads a text file that an editor may have saved as UTF-16, or with a byte order mark.
+/// Why bytes are not text. It never quotes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotText {
+    #[error("line {0}: the text is not valid UTF-8: save the file as UTF-8")]
+    Malformed(usize),
+    #[error("line {0} has a zero byte, as UTF-16 without a byte order mark has: save the file as UTF-8")]
+    ZeroByte(usize),
+}
+
+/// Decodes UTF-8, or the encoding that a byte order mark names. The text may be a secret: it is never copied.
+pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
+    let mut decoder = UTF_8.new_decoder();
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len()).unwrap_or_default();
+    let mut text = Zeroizing::new(String::with_capacity(capacity));
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
+    let line_after = |start: &str| start.matches('\n').count() + 1;
+    match text.split_once('\0') {
+        Some((start, _)) => Err(NotText::ZeroByte(line_after(start))),
+        None if result == DecoderResult::InputEmpty => Ok(text),
+        None => Err(NotText::Malformed(line_after(&text))),
+    }
+}
+
+/// Reads a text file, and [decodes](decode) it.
 pub fn read_text(path: &Path, max: u64) -> Result<String, FileError> {
-    let bytes = read_bounded(path, max)?;
-    decode_text(&bytes).ok_or_else(|| file_error(path, not_utf8(&bytes)))
+    let mut text = decode(&read_bounded(path, max)?).map_err(|why| file_error(path, why))?;
+    Ok(std::mem::take(&mut text))
 }
 
-/// Returns an error message with the line number of the first invalid UTF-8 sequence, and a hint. The message never quotes the content.
+/// Like [`read_text`], for a secret. Logs a warning if the file is world-readable.
+pub fn read_private_text(path: &Path, max: u64) -> Result<Zeroizing<String>, FileError> {
+    decode(&read_private(path, max)?).map_err(|why| file_error(path, why))
+}
+
+/// Decodes the file of a secret that may be binary. Random bytes can begin with the mark of UTF-16, but do not decode to ASCII.
 #[must_use]
-pub fn not_utf8(bytes: &[u8]) -> String {
-    if is_utf16(bytes) {
-        return "the file is in UTF-16: save it in UTF-8".to_owned();
-    }
-    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    format!("line {}: the text is not valid UTF-8: save the file as UTF-8", valid.matches('\n').count() + 1)
-}
-
-/// Whether the bytes are UTF-16 text, as written by Windows PowerShell's `>`. Text without a byte order mark is detected only if it begins
-/// with ASCII characters.
-#[must_use]
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..])
-}
-
-fn decode_text(bytes: &[u8]) -> Option<String> {
-    let units = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        odd.is_empty().then(|| String::from_utf16(&units).ok())?
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => units(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => units(rest, u16::from_be_bytes),
-        _ => std::str::from_utf8(without_bom(bytes)).map(str::to_owned).ok(),
-    }
-}
-
-/// Removes the byte order mark that some editors put at the start of a UTF-8 file.
-#[must_use]
-pub fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+pub fn decode_secret(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
+    let text = decode(bytes).ok().filter(|text| text.is_ascii() || bytes.ends_with(text.as_bytes()));
+    Zeroizing::new(text.as_ref().map_or(bytes, |text| text.as_bytes()).to_vec())
 }
 
 /// Whether a file with this mode is world-readable.
@@ -150,9 +150,19 @@ mod tests {
             |unit: fn(u16) -> [u8; 2]| ["\u{feff}", text].concat().encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         let marked = ["\u{feff}", text].concat().into_bytes();
         for bytes in [text.as_bytes().to_vec(), marked, wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
-            assert_eq!(decode_text(&bytes).as_deref(), Some(text), "{bytes:?}");
+            assert_eq!(decode(&bytes).unwrap().as_str(), text, "{bytes:?}");
         }
-        assert_eq!([&b"\xff\xfe1"[..], b"\xff"].map(decode_text), [None, None]);
+        let errors = [&b"\xff\xfe1"[..], b"a\n\xff", b"a\0b\0"].map(|bytes| decode(bytes).unwrap_err());
+        assert_eq!(errors, [NotText::Malformed(1), NotText::Malformed(2), NotText::ZeroByte(1)]);
+    }
+
+    #[test]
+    fn a_secret_loses_its_byte_order_mark_unless_it_is_binary() {
+        assert_eq!(*decode_secret(b"\xff\xfek\0e\0y\0"), b"key");
+        assert_eq!(*decode_secret("\u{feff}clé".as_bytes()), "clé".as_bytes());
+        for binary in [&b"\xff\xfe\x93\x41\x07\x62"[..], b"\x00\x01", b"\x80"] {
+            assert_eq!(*decode_secret(binary), binary);
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! - [`platform`]: what only Linux has, and the fallback for macOS.
 //! - [`memory`]: allocator tuning, and the memory limit of a container.
 //! - [`database`]: redb databases on the disk of an [`Env`].
-//! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory.
+//! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory. [`replace`]: write them atomically.
 //! - [`json_file`]: a node's small files. [`cache`]: a shared LRU cache. [`coalescer`]: lets concurrent callers share a message.
 //! - [`Backoff`]: the delays between retries.
 //! - [`boxed`], [`thread_safe!`]: keep asynchronous code quick to compile.
@@ -47,6 +47,7 @@ pub mod platform;
 pub mod processes;
 pub mod random;
 pub mod real;
+pub mod replace;
 pub mod sim;
 mod thread_safe;
 pub mod threads;

@@ -1,7 +1,7 @@
 //! Implements this crate's traits with the real operating system.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::disk::{Lock, RandomAccess, TEMPORARY, Usage, longer_than};
 use crate::dns::Resolver;
 use crate::platform::native::lower_priority;
+use crate::replace::{commit, sync_parent};
 use crate::threads::{Cores, Job};
 use crate::{Clock, Disk, Listener, Net, Pool, Random, Stream, Threads, dial};
 
@@ -171,13 +172,6 @@ impl RandomAccess for File {
     }
 }
 
-fn sync_parent(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
-    }
-}
-
 /// Turns the error "not found" into `None`.
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
@@ -234,17 +228,11 @@ impl Disk for FileSystem {
         name.push(".");
         name.push(TEMPORARY);
         let temporary = path.with_file_name(name);
-        let write = || {
-            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&temporary, path)
-        };
-        write().inspect_err(|_| {
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        commit(&file, &temporary, path, bytes).inspect_err(|_| {
             // The disk may be full. If the file cannot be removed either, the process removes it at its next start.
             let _ = fs::remove_file(&temporary);
-        })?;
-        sync_parent(path)
+        })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use eigenshift_bls::keystore::KeystoreError;
-use eigenshift_env::files::FileError;
+use eigenshift_env::files::{FileError, NotText};
 
 use super::password::VARIABLE;
 
@@ -19,9 +19,9 @@ pub enum KeyError {
     /// The number in the file is zero, or too large for a secret key of its type.
     #[error("{}: the number is not a secret key of this type; check the file, and the curve of a BLS key", .0.display())]
     Number(PathBuf),
-    /// The key file is in UTF-16, as Windows PowerShell's `>` writes it.
-    #[error("{}: the file is in UTF-16: save it in UTF-8", .0.display())]
-    Utf16(PathBuf),
+    /// The key file is neither UTF-8, nor UTF-16 with a byte order mark.
+    #[error("{path}: {why}", path = path.display())]
+    NotText { path: PathBuf, why: NotText },
     /// An unencrypted key has a character that is invisible or looks like ASCII. Such characters come with copied text.
     #[error("{path}: line {line}, column {column} has {character}", path = path.display())]
     Lookalike { path: PathBuf, line: usize, column: usize, character: String },
@@ -83,7 +83,7 @@ impl KeyError {
             Self::File(_) => "file",
             Self::Keystore { error, .. } => error.code(),
             Self::Number(_) => "not-a-secret-key",
-            Self::Utf16(_) => "not-hex",
+            Self::NotText { .. } => "not-hex",
             Self::Lookalike { .. } => "not-hex",
             Self::KeyLines { .. } => "not-hex",
             Self::NoPassword { .. } => "password-missing",

@@ -6,7 +6,7 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_config::lookalikes::Lookalike;
-use eigenshift_env::files::{is_utf16, read_zeroizing, warn_if_world_readable, without_bom};
+use eigenshift_env::files::{decode, read_zeroizing, warn_if_world_readable};
 use zeroize::Zeroizing;
 
 use super::KeyError;
@@ -23,15 +23,12 @@ pub enum Content {
 /// Reads a key file without decrypting it.
 pub fn read(path: &Path) -> Result<Content, KeyError> {
     let bytes = read_zeroizing(path, keystore::MAX_LEN as u64)?;
-    if is_utf16(&bytes) {
-        return Err(KeyError::Utf16(path.to_owned()));
-    }
-    let text = without_bom(&bytes);
-    if text.trim_ascii_start().starts_with(b"{") {
-        return Ok(Content::Encrypted(Zeroizing::new(text.to_vec())));
+    let text = decode(&bytes).map_err(|why| KeyError::NotText { path: path.to_owned(), why })?;
+    if text.trim_ascii_start().starts_with('{') {
+        return Ok(Content::Encrypted(Zeroizing::new(text.as_bytes().to_vec())));
     }
     warn_if_world_readable(path);
-    parse_plain_secret(path, std::str::from_utf8(text).unwrap_or_default()).map(Content::Plain)
+    parse_plain_secret(path, &text).map(Content::Plain)
 }
 
 /// Parses an unencrypted key. Warns about a short one, because dropped leading zeros are indistinguishable from truncation.
@@ -63,9 +60,6 @@ pub fn keystore_error(path: &Path, error: KeystoreError) -> KeyError {
     KeyError::Keystore { path: path.to_owned(), error }
 }
 
-/// Some editors put this at the start of a file.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
 /// Opens a key file. `plain` builds the key from an unencrypted secret. `parse` must reject files of another type, so that the user
 /// is not prompted for the password of the wrong file.
 fn open<File, Key>(
@@ -81,11 +75,10 @@ fn open<File, Key>(
         Content::Encrypted(json) => {
             let file = parse(&json).map_err(|error| keystore_error(path, error))?;
             let password_text = password.get(path)?;
-            let result = decrypt(&file, password_text.trim_start_matches(BYTE_ORDER_MARK));
-            match result {
-                // Release 0.1 treated a leading byte order mark as part of the password.
-                Err(KeystoreError::WrongPassword { .. }) if password_text.starts_with(BYTE_ORDER_MARK) => {
-                    decrypt(&file, &password_text)
+            match decrypt(&file, &password_text) {
+                // Release 0.1 encrypted keys with the password file's byte order mark.
+                Err(KeystoreError::WrongPassword { .. }) => {
+                    decrypt(&file, &Zeroizing::new(["\u{feff}", &password_text].concat()))
                 }
                 result => result,
             }

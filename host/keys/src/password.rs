@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eigenshift_env::files::{file_error, not_utf8, read_private};
+use eigenshift_env::files::read_private_text;
 use zeroize::Zeroizing;
 
 use super::KeyError;
@@ -44,8 +44,7 @@ impl Password<'_> {
 ///
 /// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
 pub fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
-    let bytes = read_private(path, MAX_PASSWORD_BYTES as u64)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| file_error(path, not_utf8(&bytes)))?;
+    let text = read_private_text(path, MAX_PASSWORD_BYTES as u64)?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.contains('\n') {
         let path = path.display();

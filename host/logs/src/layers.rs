@@ -4,6 +4,7 @@ use std::fmt::{Debug, Write};
 use std::path::Path;
 
 use eigenshift_api::Logs;
+use eigenshift_types::Printable;
 use serde::Deserialize;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -158,7 +159,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PerAvsLayer {
         let _ = SystemTime.format_time(&mut Writer::new(&mut line));
         let metadata = event.metadata();
         let _ = write!(line, " {:>5} {}: {}{}", metadata.level(), metadata.target(), fields.message, fields.others);
-        self.0.write(&avs, line.replace(char::is_control, " "));
+        self.0.write(&avs, Printable::Blanked.of(&line));
     }
 }
 
@@ -189,6 +190,18 @@ mod tests {
         let of_raft = lines(&logs, "a").into_iter().filter(|line| line.contains("openraft::engine"));
         assert_eq!(of_raft.collect::<Vec<_>>(), ["ERROR openraft::engine: with \"info,openraft=error\""]);
         assert_eq!(lines(&logs, "a").len(), 5);
+    }
+
+    #[test]
+    fn a_filter_for_the_engine_covers_its_other_crates() {
+        let logs = Logs::default();
+        logs.open(&"a".parse().unwrap());
+        let layer = PerAvsLayer(logs.clone()).with_filter(filter("info,eigenshift_engine=debug"));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            tracing::debug!(target: "eigenshift_engine_authority::warrant", avs = "a", "selected");
+            tracing::debug!(target: "eigenshift_chain", avs = "a", "not selected");
+        });
+        assert_eq!(lines(&logs, "a"), ["DEBUG eigenshift_engine_authority::warrant: selected"]);
     }
 
     #[tokio::test]

@@ -11,6 +11,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use eigenshift_api::Logs;
+use eigenshift_types::Printable;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
@@ -79,6 +82,17 @@ fn install_panic_hook() {
     }));
 }
 
+/// Keeps a message that quotes another party from starting a line of its own, or from reordering one.
+struct PrintableFields;
+
+impl<'a> FormatFields<'a> for PrintableFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&Printable::Blanked.of(&text))
+    }
+}
+
 /// Starts logging with a `tracing` filter. `RUST_LOG` overrides `text`; neither affects the audit trail.
 pub fn install(text: &str, format: LogFormat, logs: Logs, data_dir: &Path) -> io::Result<()> {
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
@@ -86,11 +100,29 @@ pub fn install(text: &str, format: LogFormat, logs: Logs, data_dir: &Path) -> io
     install_panic_hook();
     let lines = fmt::layer().with_writer(queue);
     let lines = match format {
-        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
+        LogFormat::Text => lines.fmt_fields(PrintableFields).with_ansi(io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().with_span_list(false).boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter(&text)));
     // Fails only if a subscriber is already installed. That subscriber stays in place.
     let _ = with_node_layers(subscriber, &text, logs, data_dir).try_init();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_quoted_text_can_neither_add_a_log_line_nor_reorder_one() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let subscriber = fmt().fmt_fields(PrintableFields).with_ansi(false).with_writer(Arc::new(file.reopen()?));
+        let text = "a\nb\u{2028}c\u{202e}d";
+        tracing::subscriber::with_default(subscriber.finish(), || tracing::warn!(why = %text, "failed: {text}"));
+        let log = std::fs::read_to_string(file.path())?;
+        assert!(log.ends_with("failed: a b c d why=a b c d\n"), "{log}");
+        Ok(())
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_api::costs::{SubmittedRewards, TokenReward};
 use eigenshift_chain::pace::Tolerance;
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::rewards::{self, Reward};
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry, U256};
@@ -92,21 +93,14 @@ pub(crate) async fn follow(chain: Arc<dyn Chain>, totals: Arc<Mutex<RewardTotals
 async fn scan(chain: &dyn Chain, totals: &Mutex<RewardTotals>) -> Result<(), Error> {
     let finalized = chain.finalized().await?.block.number;
     let earner = totals.lock().earner;
-    let mut until = *totals.lock().until_block.get_or_insert(finalized);
-    let mut page_blocks = PAGE_BLOCKS;
+    let until = *totals.lock().until_block.get_or_insert(finalized);
+    let mut pager = Pager::new(PAGE_BLOCKS, PAGE_BLOCKS);
+    pager.walk(Direction::Forward, until.saturating_add(1), finalized);
     for _ in 0..MAX_PAGES_PER_SCAN {
-        if until >= finalized {
-            break;
-        }
-        let to = until.saturating_add(page_blocks).min(finalized);
-        match chain.logs(&rewards::submissions(earner.coordinator, until + 1, to)).await {
-            Ok(logs) => {
-                let found = logs.iter().filter_map(|log| rewards::reward_of(log, &earner.set, earner.operator));
-                totals.lock().add_page(found, to);
-                until = to;
-            }
-            Err(Error::TooLarge { .. }) if to - until > 1 => page_blocks = (to - until) / 2,
-            Err(error) => return Err(error),
+        let Some((from, to)) = pager.page() else { break };
+        if let Some(logs) = pager.record(chain.logs(&rewards::submissions(earner.coordinator, from, to)).await)? {
+            let found = logs.iter().filter_map(|log| rewards::reward_of(log, &earner.set, earner.operator));
+            totals.lock().add_page(found, to);
         }
     }
     Ok(())

@@ -1,13 +1,9 @@
 //! Make text from guests safe for logs and error messages.
 
+use eigenshift_types::Printable;
+
 /// Maximum length of guest text that the host keeps: errors, reasons, log lines.
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
-
-/// Returns true for bidirectional controls and line separators. Unicode does not count them as control characters, but
-/// they can forge log lines.
-const fn can_forge_log_lines(c: char) -> bool {
-    matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Escapes control characters and truncates the text to `max` bytes.
 pub(crate) fn clean(text: &str, max: usize) -> String {
@@ -23,11 +19,7 @@ pub(crate) fn clean(text: &str, max: usize) -> String {
 /// Appends one character, escaped if necessary. Returns false and appends nothing if the text would exceed `max` bytes.
 pub(crate) fn push(clean: &mut String, c: char, max: usize) -> bool {
     let before = clean.len();
-    if c.is_control() || can_forge_log_lines(c) {
-        clean.extend(c.escape_unicode());
-    } else {
-        clean.push(c);
-    }
+    Printable::Escaped.push(clean, c);
     if clean.len() <= max {
         return true;
     }

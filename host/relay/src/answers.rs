@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use alloy_sol_types::{SolEvent, sol};
 use eigenshift_chain::avs_base::{Answered, Asked, Question};
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::{Error, LogQuery};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
@@ -76,7 +77,7 @@ pub(crate) struct Answers {
     found: VecDeque<Found>,
     unread: Position,
     /// The blocks in the next read. It shrinks when they have too many events.
-    span: u64,
+    pager: Pager,
     /// The questions of the last reads, by index.
     questions: BTreeMap<u32, Question>,
     /// The block of each recent question.
@@ -129,14 +130,14 @@ fn release(queue: &mut Vec<Answer>, has_verdict: impl Fn(u32) -> bool) -> Option
 }
 
 impl Answers {
-    pub(crate) const fn new(home: Home, from: Position, max_queue_bytes: usize) -> Self {
+    pub(crate) fn new(home: Home, from: Position, max_queue_bytes: usize) -> Self {
         Self {
             home,
             queue: Vec::new(),
             max_queue_bytes,
             found: VecDeque::new(),
             unread: from,
-            span: MAX_READ_BLOCKS,
+            pager: Pager::new(MAX_READ_BLOCKS, MAX_READ_BLOCKS),
             questions: BTreeMap::new(),
             locations: BTreeMap::new(),
         }
@@ -190,8 +191,8 @@ impl Answers {
         if self.found.is_empty() && self.unread.block <= finalized.number {
             let unread = self.unread;
             let bound = self.next_bound(finalized).await?;
-            let range = move |span: u64| (unread.block, bound.number.min(unread.block.saturating_add(span - 1)));
-            let (logs, _, to) = self.read(&ALL_EVENTS, bound, range).await?;
+            self.pager.walk(Direction::Forward, unread.block, bound.number);
+            let (logs, _, to) = self.read(&ALL_EVENTS, bound).await?;
             self.found.extend(answers_in(&logs)?.into_iter().filter(|answer| answer.position >= unread));
             self.unread = Position { block: to.saturating_add(1), log: 0 };
         }
@@ -232,10 +233,10 @@ impl Answers {
             return Ok(question);
         }
         let mut to = self.locations.range(index..).next().map_or(answered_in, |(_, block)| answered_in.min(*block));
-        let max_span = if self.locations.contains_key(&index) { 1 } else { MAX_READ_BLOCKS };
+        let is_located = self.locations.contains_key(&index);
         loop {
-            let range = move |span: u64| (to.saturating_sub(span.min(max_span) - 1), to);
-            let (logs, from, _) = self.read(&[Asked::SIGNATURE_HASH], finalized, range).await?;
+            self.pager.walk(Direction::Backward, if is_located { to } else { 0 }, to);
+            let (logs, from, _) = self.read(&[Asked::SIGNATURE_HASH], finalized).await?;
             if let Some(question) = self.questions.remove(&index) {
                 return Ok(question);
             }
@@ -247,33 +248,23 @@ impl Answers {
         }
     }
 
-    /// Reads the blocks that `range` selects for the widest span that fits, and remembers their questions. Also returns that range.
-    async fn read(
-        &mut self,
-        topics: &[B256],
-        bound: BlockRef,
-        range: impl Fn(u64) -> (u64, u64) + Send,
-    ) -> Result<(Vec<EventLog>, u64, u64), Error> {
-        loop {
-            let (from, to) = range(self.span);
+    /// Reads the pager's next page, and remembers its questions. Also returns its first and last block.
+    async fn read(&mut self, topics: &[B256], bound: BlockRef) -> Result<(Vec<EventLog>, u64, u64), Error> {
+        while let Some((from, to)) = self.pager.page() {
             let filter = EventFilter { address: self.home.contract, topics0: topics.to_vec() };
             let mut query = LogQuery::new(vec![filter], from, to);
             query.max_bytes = MAX_BYTES;
             query.bound = Some(bound);
             query.is_permanent = true;
-            let logs = match self.home.chain.read_logs(&query).await {
-                Err(Error::TooLarge { .. }) if from < to => {
-                    self.span = (to - from).div_ceil(2);
-                    continue;
-                }
-                logs => logs?,
-            };
-            if logs.iter().map(LogQuery::bytes_of).sum::<usize>() < MAX_BYTES / 2 {
-                self.span = MAX_READ_BLOCKS.min(self.span * 2);
+            let span = self.pager.span();
+            let Some(logs) = self.pager.record(self.home.chain.read_logs(&query).await)? else { continue };
+            if logs.iter().map(LogQuery::bytes_of).sum::<usize>() >= MAX_BYTES / 2 {
+                self.pager.resize(span);
             }
             self.remember(&logs)?;
             return Ok((logs, from, to));
         }
+        Err(Error::UnknownBlock(bound.hash))
     }
 
     fn remember(&mut self, logs: &[EventLog]) -> Result<(), Error> {

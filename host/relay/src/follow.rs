@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::{Backoff, Pool};
+use eigenshift_types::Printable;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +56,7 @@ pub(crate) struct Follower {
 
 /// A reason can quote a contract or an endpoint.
 fn printable(reason: &str) -> String {
-    reason.replace('\n', "; ").chars().flat_map(char::escape_debug).take(MAX_REASON_CHARS).collect()
+    Printable::Ascii.prefix(&reason.replace('\n', "; "), MAX_REASON_CHARS)
 }
 
 impl Follower {

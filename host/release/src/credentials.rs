@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file_error, read_private, without_bom};
+use eigenshift_env::files::{FileError, file_error, read_private_text};
 use eigenshift_env::processes::{Command, Ending};
 use serde::{Deserialize, Deserializer};
 use zeroize::Zeroizing;
@@ -109,9 +109,9 @@ impl Credentials {
             Self::Docker(None) => default_file().filter(|path| path.exists()),
         };
         let Some(path) = path else { return Ok(DockerConfig::default()) };
-        let bytes = read_private(&path, MAX_FILE_BYTES)?;
+        let text = read_private_text(&path, MAX_FILE_BYTES)?;
         // The parser's message could quote a password.
-        serde_json::from_slice(without_bom(&bytes)).map_err(|error| {
+        serde_json::from_str(&text).map_err(|error| {
             let line = error.line();
             file_error(&path, format!("line {line}: expected Docker's config.json, as `docker login` writes it"))
         })

@@ -6,8 +6,9 @@
 use eigenshift_bls::Curve;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, line_of};
 use eigenshift_config::{listener_url, mistyped_addresses, text};
+use eigenshift_env::files::decode;
 use eigenshift_ledger::Publishers;
-use eigenshift_types::{Address, AvsId, B256, ClusterId, RegistryKind, Service};
+use eigenshift_types::{Address, AvsId, B256, ClusterId, Printable, RegistryKind, Service};
 use serde::Deserialize;
 use toml::Value;
 
@@ -101,7 +102,7 @@ const fn default_threshold() -> u32 {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DescriptorError {
-    /// The descriptor is longer than 64 KiB, or is not UTF-8 text.
+    /// The descriptor is longer than 64 KiB, or is not text.
     #[error("a descriptor is UTF-8 text of at most {MAX_DESCRIPTOR_BYTES} bytes: check its path or URL")]
     NotText,
     /// The descriptor was written for another release of EigenShift.
@@ -150,15 +151,7 @@ impl From<TomlError> for DescriptorError {
 /// Makes another party's text safe for a terminal: escapes everything but printable ASCII, and truncates it.
 #[must_use]
 pub fn printable(text: &str) -> String {
-    let mut shown = String::new();
-    for (count, character) in text.chars().enumerate() {
-        match character {
-            _ if count == MAX_SHOWN_CHARS => return shown + "...",
-            ' '..='~' => shown.push(character),
-            _ => shown.extend(character.escape_unicode()),
-        }
-    }
-    shown
+    Printable::Ascii.excerpt(text, MAX_SHOWN_CHARS)
 }
 
 fn quoted(value: &impl ToString) -> Value {
@@ -176,8 +169,8 @@ impl Descriptor {
         struct Header {
             format: u32,
         }
-        let text = std::str::from_utf8(bytes).ok().filter(|_| bytes.len() <= MAX_DESCRIPTOR_BYTES);
-        let text = text.ok_or(DescriptorError::NotText)?.trim_start_matches('\u{feff}');
+        let text = (bytes.len() <= MAX_DESCRIPTOR_BYTES).then(|| decode(bytes).ok()).flatten();
+        let text = &*text.ok_or(DescriptorError::NotText)?;
         // Another format has other keys, so report the format first.
         let Header { format } = from_str_strict(text)?;
         if !(FORMAT..=NEWEST_FORMAT).contains(&format) {
@@ -452,5 +445,13 @@ mod tests {
         assert!(error.len() < 1000 && !error.contains(char::is_control), "{error:?}");
         assert_eq!(refused(&" ".repeat(MAX_DESCRIPTOR_BYTES + 1)), DescriptorError::NotText);
         assert_eq!(Descriptor::parse(b"\xff"), Err(DescriptorError::NotText));
+    }
+
+    #[test]
+    fn a_descriptor_is_the_same_in_each_encoding_that_editors_use() {
+        let marked = format!("\u{feff}{}", minimal());
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let plain = Descriptor::parse(minimal().as_bytes()).unwrap();
+        assert_eq!([marked.as_bytes(), &wide].map(|bytes| Descriptor::parse(bytes).unwrap()), [plain.clone(), plain]);
     }
 }

@@ -8,7 +8,7 @@ use eigenshift_env::files::FileError;
 use eigenshift_env::http::HttpError;
 use eigenshift_env::proxy::InvalidProxy;
 use eigenshift_plugin::egress::Blocked;
-use eigenshift_types::B256;
+use eigenshift_types::{B256, Printable};
 
 use crate::release::ReleaseError;
 
@@ -124,7 +124,7 @@ pub enum Unavailable {
     Worker,
 }
 
-/// Truncates a server's text, and replaces everything but printable ASCII.
+/// Truncates a server's text, and escapes everything but printable ASCII.
 pub(crate) fn quote(text: &str) -> String {
-    text.chars().take(MAX_QUOTED_CHARS).map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' }).collect()
+    Printable::Ascii.prefix(text, MAX_QUOTED_CHARS)
 }

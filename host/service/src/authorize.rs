@@ -6,6 +6,7 @@ use eigenshift_chain::Chain;
 use eigenshift_chain::registry::permissions;
 use eigenshift_env::Env;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_node::NodeError;
 use eigenshift_node::statement::Draft;
 use eigenshift_types::{Address, Bytes, Join, NodeId, SignedJoin};
@@ -98,8 +99,8 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), ServiceError> {
 }
 
 fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), ServiceError> {
-    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature)))
-        .map_err(|error| file_io_error(path, &error))?)
+    let text = format!("{:#}\n", typed_data(join, signature));
+    Ok(rewrite(path, text.as_bytes(), Access::Default).map_err(|error| file_io_error(path, &error))?)
 }
 
 fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, ServiceError> {

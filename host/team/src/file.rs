@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_config::lookalikes::{Lookalike, replace_with_ascii};
 use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, ValueError, text};
-use eigenshift_env::files::{file_error, is_utf16, not_utf8, read_text};
+use eigenshift_env::files::{file_error, read_text};
 use eigenshift_release::Source;
 use eigenshift_types::{Address, Amount, AvsId, RegistryKind};
 use serde::{Deserialize, Deserializer};
@@ -213,11 +213,8 @@ impl LaunchFile {
     }
 }
 
-/// Describes a parse error, or its cause if an editor does not show that: UTF-16, or a character that looks like ASCII.
+/// Describes a parse error, or its cause if an editor does not show that: a character that looks like ASCII.
 fn explain(text: &str, error: &TomlError) -> String {
-    if is_utf16(text.as_bytes()) {
-        return not_utf8(text.as_bytes());
-    }
     let line = error.line;
     let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
     // Comments and strings may contain any character, so blame one only if the line is valid without it.

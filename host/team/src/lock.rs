@@ -2,13 +2,11 @@
 //! other ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::Permissions;
-use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use eigenshift_config::toml::from_str_strict;
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_text};
+use eigenshift_env::replace::{Access, replace};
 use eigenshift_types::{Address, AvsId, RegistryKind};
 use serde::{Deserialize, Serialize};
 
@@ -176,15 +174,7 @@ impl Lock {
 
 /// Writes a public file atomically.
 pub(crate) fn replace_file(path: &Path, text: &str) -> Result<(), FileError> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let replace = || -> std::io::Result<()> {
-        let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
-    };
-    replace().map_err(|error| file_io_error(path, &error))
+    replace(path, text.as_bytes(), Access::Default).map_err(|error| file_io_error(path, &error))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@
 //! - [`response`]: a signed response on its way to the aggregator.
 //! - [`join`]: the typed data that an operator signs to join a cluster.
 //! - [`node_key`]: a node's Ed25519 key. It signs commands and serves as the TLS key.
+//! - [`text`]: makes untrusted text printable.
 //! - [`frame`]: the encoding on disk and between nodes, with a version and a checksum.
 //! - `schemas` (feature `openapi`): OpenAPI schemas of hashes, addresses and registries.
 //!
@@ -51,6 +52,7 @@ pub mod response;
 #[cfg(feature = "openapi")]
 pub mod schemas;
 pub mod task;
+pub mod text;
 
 pub use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 pub use amount::{Amount, InvalidAmount};
@@ -66,3 +68,4 @@ pub use operators::{OperatorRecord, OperatorSet, QuorumRecord, Registry, Registr
 pub use question::{QuestionId, TriggerId};
 pub use response::{ResponseEnvelope, SignedResponse};
 pub use task::{Bitmap, Certificate, Outcome, Quorums, TaskSpec, certificate_digest, signed_digest};
+pub use text::Printable;

@@ -7,6 +7,7 @@ use alloy_sol_types::SolValue;
 use eigenshift_types::{BlockRef, EventLog, TableRegistry};
 
 use crate::pace::Tolerance;
+use crate::pages::{Direction, Pager};
 use crate::{Chain, Error, LogFilter};
 
 /// Blocks in one step of a search. An interrupted search keeps its finished steps.
@@ -128,27 +129,18 @@ impl Changes {
         Ok(())
     }
 
-    async fn scan(&self, chain: &dyn Chain, mut from: u64, last: u64) -> Result<Vec<(u64, B256)>, Error> {
+    async fn scan(&self, chain: &dyn Chain, first: u64, last: u64) -> Result<Vec<(u64, B256)>, Error> {
         let mut found = Vec::new();
-        let mut blocks = STEP_BLOCKS;
-        loop {
-            let to = from.saturating_add(blocks - 1).min(last);
-            let events = match chain.logs(&self.subject.filter(from, to)).await {
-                Err(Error::TooLarge { .. }) if blocks > 1 => {
-                    blocks = blocks.div_ceil(4);
-                    continue;
-                }
-                events => events?,
-            };
+        let mut pager = Pager::new(STEP_BLOCKS, STEP_BLOCKS);
+        pager.walk(Direction::Forward, first, last);
+        while let Some((from, to)) = pager.page() {
+            let Some(events) = pager.record(chain.logs(&self.subject.filter(from, to)).await)? else { continue };
             found.extend(events.iter().filter_map(|event| Some((event.block.number, self.subject.value(event)?))));
             if self.found.len() + found.len() > MAX_CHANGES {
                 return Err(Error::TooLarge { max: MAX_CHANGES, unit: "changes of the registry" });
             }
-            if to == last {
-                return Ok(found);
-            }
-            from = to + 1;
         }
+        Ok(found)
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::sync::Mutex;
 
 use super::history::Past;
 use super::{MAX_OPERATORS, ecdsa, no_registry, run_reader};
+use crate::pages::{Direction, Pager};
 use crate::{Chain, Error, LogFilter};
 
 const READER: &str = include_str!("../../../../contracts/readers/out/StakeReader.json");
@@ -191,27 +192,25 @@ impl Reader {
         };
         let mut pruned = None;
         for (first, last) in ranges {
-            let mut blocks = MIN_SEARCH_BLOCKS;
-            let mut next = Some(last);
-            while let Some(to) = next.filter(|to| *to >= first && !found.is_complete()) {
-                let from = to.saturating_sub(blocks - 1).max(first);
+            let mut pager = Pager::new(MIN_SEARCH_BLOCKS, MAX_SEARCH_BLOCKS);
+            pager.walk(Direction::Backward, first, last);
+            while let Some((from, to)) = pager.page().filter(|_| !found.is_complete()) {
                 let filter = LogFilter {
                     address: registry.address,
                     topics0: vec![OperatorWeightUpdated::SIGNATURE_HASH],
                     from,
                     to,
                 };
-                let events = match chain.logs(&filter).await {
-                    Err(Error::Refused { .. } | Error::TooLarge { .. }) if blocks > 1 => {
-                        blocks = blocks.div_ceil(4);
-                        continue;
-                    }
+                let events = match pager.record(chain.logs(&filter).await) {
+                    Ok(Some(events)) => events,
+                    Ok(None) => continue,
+                    Err(Error::Refused { .. }) if from < to => continue,
                     // A resumed search still has the newer blocks to check.
                     Err(error) if error.is_pruned_logs() => {
                         pruned = Some(error);
                         break;
                     }
-                    events => events?,
+                    Err(error) => return Err(error),
                 };
                 let accounts =
                     events.iter().filter_map(|event| event.topics.get(1)).map(|topic| Address::from_word(*topic));
@@ -221,8 +220,6 @@ impl Reader {
                 }
                 self.remember(found);
                 *searched = Some(from);
-                blocks = (blocks * 2).min(MAX_SEARCH_BLOCKS);
-                next = from.checked_sub(1);
             }
         }
         *searched = None;

@@ -1,12 +1,12 @@
 //! Records a signed question until its outcome is known, so that a rerun does not pay again.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use eigenshift_build::cache_folder;
 use eigenshift_chain::{Chain, Error, SignedTransaction};
 use eigenshift_env::files::read_bounded;
+use eigenshift_env::replace::{Access, replace};
 use eigenshift_types::{Address, B256, Bytes, keccak256};
 use tokio::task::block_in_place;
 
@@ -53,13 +53,8 @@ impl Record {
     pub(super) fn save(&self, signed: &SignedTransaction) {
         let write = || -> io::Result<()> {
             let path = self.0.as_deref().ok_or_else(|| io::Error::other("neither XDG_CACHE_HOME nor HOME is set"))?;
-            let folder = path.parent().unwrap_or(path);
-            fs::create_dir_all(folder)?;
-            let mut file = tempfile::NamedTempFile::new_in(folder)?;
-            file.write_all(&serde_json::to_vec(signed)?)?;
-            file.as_file().sync_all()?;
-            file.persist(path)?;
-            File::open(folder)?.sync_all()
+            fs::create_dir_all(path.parent().unwrap_or(path))?;
+            replace(path, &serde_json::to_vec(signed)?, Access::Private)
         };
         if let Err(error) = block_in_place(write) {
             logs::warn(&format!(

@@ -7,6 +7,7 @@ use eigenshift_config::FromText;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_DESCRIPTOR_BYTES, MAX_MEMBER_URLS};
 use eigenshift_release::{Client, Publishers, Source};
 use eigenshift_service::join::{JoinError, first_status};
@@ -133,7 +134,8 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
     let text = Descriptor::parse(descriptor.to_toml().as_bytes())?.to_toml();
     match &args.out {
         Some(path) => {
-            block_in_place(|| std::fs::write(path, text)).map_err(|error| file_io_error(path, &error))?;
+            block_in_place(|| rewrite(path, text.as_bytes(), Access::Default))
+                .map_err(|error| file_io_error(path, &error))?;
             println!("wrote {}", path.display());
         }
         None => println!("{}", text.trim_end()),

@@ -1,13 +1,13 @@
 //! Writes the files of a new AVS, with the owners that the node needs. Everything here blocks.
 
 use std::fs::{self, Permissions};
-use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use eigenshift_env::files::{FileError, file_io_error};
+use eigenshift_env::replace::{Access, replace};
 use eigenshift_service::config::AvsConfig;
 use eigenshift_service::config::edit::{Document, EditError, path_value};
 use eigenshift_service::join::JoinError;
@@ -116,14 +116,7 @@ impl Folder {
 
     fn write_public(&self, name: &str, bytes: &[u8]) -> Result<(), FileError> {
         let path = self.path.join(name);
-        let write = || -> io::Result<()> {
-            let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
-            file.write_all(bytes)?;
-            file.as_file().sync_all()?;
-            file.persist(&path).map(drop).map_err(|error| error.error)
-        };
-        write().map_err(|error| file_io_error(&path, &error))?;
-        set_mode(&path, 0o644)
+        replace(&path, bytes, Access::Public).map_err(|error| file_io_error(&path, &error))
     }
 }
 

@@ -17,6 +17,7 @@ use std::path::Path;
 
 use eigenshift_config::toml::from_str_strict;
 use eigenshift_env::Env;
+use eigenshift_env::files::decode;
 use eigenshift_release::descriptor::{Descriptor, DescriptorError, MAX_DESCRIPTOR_BYTES};
 use eigenshift_release::{Client, Source, SourceError};
 use eigenshift_service::config::edit::{self, Document};
@@ -48,8 +49,7 @@ fn parse_descriptor(bytes: &[u8]) -> Result<Descriptor, DescriptorError> {
         _cluster: Option<ClusterConfig>,
     }
     let descriptor = Descriptor::parse(bytes)?;
-    let text = String::from_utf8_lossy(bytes);
-    from_str_strict::<Settings>(text.trim_start_matches('\u{feff}'))?;
+    from_str_strict::<Settings>(&decode(bytes).map_err(|_| DescriptorError::NotText)?)?;
     Ok(descriptor)
 }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_env::files::file_error;
+use eigenshift_env::files::{decode, file_error};
 use eigenshift_service::keys::KeyError;
 use eigenshift_service::keys::password::{self, MAX_PASSWORD_BYTES, Password, VARIABLE};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -28,7 +28,7 @@ impl PasswordArgs {
     /// Returns the password for a new key file. Prompts twice, because the input is hidden.
     pub(super) fn choose(&self) -> Result<Zeroizing<String>, KeyError> {
         if let Some(given) = self.password_file.as_deref().map(password::read).or_else(from_variable) {
-            return given.map(|given| Zeroizing::new(given.trim_start_matches('\u{feff}').to_owned()));
+            return given;
         }
         let password = prompt_password("New password")?;
         if password == prompt_password("The same password again")? {
@@ -41,7 +41,7 @@ impl PasswordArgs {
 
 fn from_variable() -> Option<Result<Zeroizing<String>, KeyError>> {
     match std::env::var(VARIABLE) {
-        Ok(password) => Some(Ok(Zeroizing::new(password))),
+        Ok(password) => Some(decode(Zeroizing::new(password).as_bytes()).map_err(|_| KeyError::Variable)),
         Err(VarError::NotPresent) => None,
         Err(VarError::NotUnicode(_)) => Some(Err(KeyError::Variable)),
     }

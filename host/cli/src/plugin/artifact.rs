@@ -1,8 +1,5 @@
 //! Reads components and releases from their sources, describes them, and writes release files.
 
-use std::fs::Permissions;
-use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,6 +7,7 @@ use eigenshift_devkit::author::call_gas;
 use eigenshift_devkit::author::project::Project;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error};
+use eigenshift_env::replace::{Access, replace};
 use eigenshift_plugin::{Manifest, files};
 use eigenshift_release::{Client, Pulled, Release, Shadow, Source, SourceError};
 use eigenshift_types::{Bundle, Service};
@@ -127,13 +125,5 @@ pub(super) fn check_replaceable(path: &Path) -> Result<(), FileError> {
 
 /// Writes a release file atomically, because a web server may serve it as a channel. Blocks.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let replace = || -> std::io::Result<()> {
-        let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
-    };
-    replace().map_err(|error| file_io_error(path, &error))
+    replace(path, bytes, Access::Default).map_err(|error| file_io_error(path, &error))
 }

@@ -1,30 +1,18 @@
 //! Prints text that members, publishers or registries wrote.
 
+use eigenshift_types::Printable;
+
 /// Maximum length of a line about a remote member, in characters.
 const MAX_EXCERPT_CHARS: usize = 2000;
 
-/// Escapes control characters, and those that are invisible or reorder text.
-fn printable(text: &str) -> String {
-    let mut printable = String::with_capacity(text.len());
-    for character in text.chars() {
-        // `escape_debug` writes quotes and backslashes as two characters, and everything unprintable as `\u{..}`.
-        if character.is_control() || character.escape_debug().len() > 2 {
-            printable.extend(character.escape_unicode());
-        } else {
-            printable.push(character);
-        }
-    }
-    printable
-}
-
 /// The printable beginning of a text.
 pub(super) fn excerpt(text: &str) -> String {
-    printable(&text.chars().take(MAX_EXCERPT_CHARS).collect::<String>())
+    Printable::Revealed.prefix(text, MAX_EXCERPT_CHARS)
 }
 
 /// Prints one line in full, because the operator's approval may rest on it.
 pub(super) fn show(line: &str) {
-    println!("{}", printable(line));
+    println!("{}", Printable::Revealed.of(line));
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error};
 use eigenshift_service::replies::most_common;
 use eigenshift_state::{MAX_KEY_BYTES, is_proof};
+use eigenshift_types::text::is_unsafe;
 use eigenshift_types::{Address, B256, Bytes, U256};
 
 use super::map::{Holders, MapSourceArgs};
@@ -114,7 +115,6 @@ async fn get(args: GetArgs) -> Result<(), CliError> {
 
 /// An honest member has already escaped the characters that control a terminal or reorder text.
 fn decoded_line(decoded: Option<&str>) -> String {
-    let is_unsafe = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     decoded.filter(|text| !text.contains(is_unsafe)).map(|text| format!("\n       = {text}")).unwrap_or_default()
 }
 

@@ -27,9 +27,7 @@ fn utf16(text: &str) -> Vec<u8> {
 fn a_key_file_is_refused_with_its_encoding_character_or_line() {
     let folder = tempfile::tempdir().unwrap();
     for (content, part) in [
-        (utf16(&format!("\u{feff}{SECRET}\r\n")), "UTF-16"),
         (utf16(SECRET), "UTF-16"),
-        (utf16("\u{feff}{\"version\": 3}"), "UTF-16"),
         (format!("{SECRET}\u{200b}\n").into_bytes(), "line 1, column 65 has an invisible character (U+200B)"),
         (format!("{SECRET}\n\nmy operator\n").into_bytes(), "line 3"),
     ] {
@@ -37,8 +35,17 @@ fn a_key_file_is_refused_with_its_encoding_character_or_line() {
         let said = run(folder.path(), "keys show key").refused();
         assert!(said.contains("not-hex") && said.contains(part) && !said.contains(SECRET), "{part}: {said}");
     }
-    fs::write(folder.path().join("key"), format!("\n{SECRET}\u{a0}\n\n")).unwrap();
-    run(folder.path(), "keys show key").success();
+}
+
+#[test]
+fn a_key_file_is_the_same_in_each_encoding_that_editors_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let marked = format!("\u{feff}{SECRET}\r\n");
+    let shown = [format!("\n{SECRET}\u{a0}\n\n").into_bytes(), utf16(&marked), marked.into_bytes()].map(|content| {
+        fs::write(folder.path().join("key"), content).unwrap();
+        run(folder.path(), "keys show key").success()
+    });
+    assert!(shown[0] == shown[1] && shown[0] == shown[2], "{shown:?}");
 }
 
 #[test]
@@ -60,6 +67,8 @@ fn a_multiline_password_causes_a_warning_but_still_opens_its_key() {
     assert!(said.contains("it has more than one line") && !said.contains("battery"), "{said}");
     let opened = check("correct horse", b"correct horse\r\n\r\n");
     assert!(opened.code == Some(0) && !opened.err.contains("line 2"), "{opened:?}");
-    let said = check("correct horse", &utf16("\u{feff}correct horse")).refused();
+    check("correct horse", &utf16("\u{feff}correct horse")).success();
+    check("\u{feff}correct horse", "\u{feff}correct horse".as_bytes()).success();
+    let said = check("correct horse", &utf16("correct horse")).refused();
     assert!(said.contains("UTF-16"), "{said}");
 }

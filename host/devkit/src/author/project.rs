@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use eigenshift_config::toml::line_of;
 use eigenshift_engine::is_state_type;
 use eigenshift_env::files::{FileError, file_error};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_plugin::{Manifest, ManifestError, files};
 use eigenshift_types::Bundle;
 
@@ -74,18 +75,9 @@ impl Project {
     }
 }
 
-/// Replaces an existing file by a rename, so that it is always complete. Keeps its permissions.
+/// Replaces a file atomically, and keeps its permissions.
 pub(super) fn replace(path: &Path, text: &str) -> Result<(), FileError> {
-    // A symbolic link stays one.
-    let path = &std::fs::canonicalize(path).map_err(|error| file_error(path, error))?;
-    let folder = path.parent().unwrap_or(path);
-    let new = tempfile::NamedTempFile::new_in(folder).map_err(|error| file_error(folder, error))?;
-    std::fs::write(new.path(), text).map_err(|error| file_error(new.path(), error))?;
-    if let Ok(old) = std::fs::metadata(path) {
-        std::fs::set_permissions(new.path(), old.permissions()).map_err(|error| file_error(path, error))?;
-    }
-    new.persist(path).map_err(|error| file_error(path, error.error))?;
-    Ok(())
+    rewrite(path, text.as_bytes(), Access::Default).map_err(|error| file_error(path, error))
 }
 
 /// A node accepts any text as a type, and then shows the map's entries in hexadecimal. The author should learn of the mistake.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD};
 use clap::Args;
-use eigenshift_env::files::{file_error, read_bounded, without_bom};
+use eigenshift_env::files::{decode_secret, file_error, read_bounded};
 use eigenshift_plugin::{Manifest, SecretError, SecretValue, Secrets};
 use zeroize::Zeroizing;
 
@@ -82,7 +82,7 @@ impl SecretValues {
             return Err(AuthorError::SecretFile { name: name.to_owned() });
         }
         let content = Zeroizing::new(read_bounded(path, MAX_FILE_BYTES)?);
-        Ok(self.insert(name, without_bom(&content).trim_ascii_end().to_vec()).map_err(|why| file_error(path, why))?)
+        Ok(self.insert(name, decode_secret(&content).trim_ascii_end().to_vec()).map_err(|why| file_error(path, why))?)
     }
 
     /// Adds `others`, which take precedence.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eigenshift_env::files::{FileError, file_error, read_private, without_bom};
+use eigenshift_env::files::{FileError, file_error, read_private_text};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use zeroize::Zeroizing;
@@ -19,11 +19,11 @@ impl Secret {
     /// Blocks.
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
         let why = "write `whsec_` and 24 to 64 random bytes in Base64, as `echo whsec_$(openssl rand -base64 32)` does";
-        Self::parse(&read_private(path, MAX_FILE_BYTES)?).ok_or_else(|| file_error(path, why))
+        Self::parse(read_private_text(path, MAX_FILE_BYTES)?.as_bytes()).ok_or_else(|| file_error(path, why))
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
-        let key = Zeroizing::new(STANDARD.decode(without_bom(text).trim_ascii().strip_prefix(b"whsec_")?).ok()?);
+        let key = Zeroizing::new(STANDARD.decode(text.trim_ascii().strip_prefix(b"whsec_")?).ok()?);
         Hmac::<Sha256>::new_from_slice(&key).ok().filter(|_| (24..=64).contains(&key.len())).map(Self)
     }
 

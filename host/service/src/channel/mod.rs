@@ -19,7 +19,7 @@ use eigenshift_engine::status::ChannelError;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::Node;
 use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Release, ReleaseError, SourceError};
-use eigenshift_types::AvsId;
+use eigenshift_types::{AvsId, Printable};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::Instrument;
@@ -82,7 +82,7 @@ impl FollowError {
 
     /// Returns the error as the status and the log show it. A refusal of a proposal is the leader's text, so it is cleaned first.
     fn to_status(&self) -> ChannelError {
-        let clean = |text: &str| text.chars().filter(|letter| !letter.is_control()).take(MAX_MESSAGE_CHARS).collect();
+        let clean = |text: &str| Printable::Blanked.prefix(text, MAX_MESSAGE_CHARS);
         let message = match self {
             // The channel's server chooses the host of a redirect. It must not learn that host's private address from the public status.
             Self::Source(SourceError::Invalid(InvalidSource::AddressBlocked { server, .. })) => {

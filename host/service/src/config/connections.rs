@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
-use eigenshift_env::files::{read_private, without_bom};
+use eigenshift_env::files::read_private_text;
 use eigenshift_env::proxy::{self, InvalidProxy, Proxies, Proxy};
 use serde::Deserialize;
 use toml::Value;
@@ -69,10 +69,13 @@ impl Endpoint {
             // Omit the path from the error: a user may have pasted the token in its place.
             let unreadable = |_| {
                 Error::InvalidInput(format!(
-                    "header {name:?}: name a readable file of at most 8 KiB that holds its value"
+                    "header {name:?}: name a readable text file of at most 8 KiB that holds its value"
                 ))
             };
-            url.with_header(name, without_bom(&read_private(path, MAX_HEADER_BYTES).map_err(unreadable)?).trim_ascii())
+            url.with_header(
+                name,
+                read_private_text(path, MAX_HEADER_BYTES).map_err(unreadable)?.as_bytes().trim_ascii(),
+            )
         })
     }
 }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_text};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_plugin::Import;
 use eigenshift_types::AvsId;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike, Value};
@@ -199,7 +199,6 @@ impl Document {
     pub fn save(&self) -> Result<(), EditError> {
         self.check()?;
         let io_error = |error: io::Error| file_io_error(&self.path, &error);
-        // Replace the target of a symbolic link, not the link.
         let target = self.path.canonicalize().or_else(|_| std::path::absolute(&self.path)).map_err(io_error)?;
         let folder = target.parent().unwrap_or(Path::new("/"));
         // Lock the folder, because the file itself is replaced.
@@ -208,19 +207,8 @@ impl Document {
         if read_if_present(&target)? != self.original {
             return Err(EditError::Changed(self.path.display().to_string()));
         }
-        Ok(replace(folder, &target, &self.text()).and_then(|()| lock.sync_all()).map_err(io_error)?)
+        Ok(rewrite(&target, self.text().as_bytes(), Access::Private).map_err(io_error)?)
     }
-}
-
-fn replace(folder: &Path, target: &Path, text: &str) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    if let Ok(old) = target.metadata() {
-        fchown(file.as_file(), Some(old.uid()), Some(old.gid()))?;
-        file.as_file().set_permissions(old.permissions())?;
-    }
-    file.write_all(text.as_bytes())?;
-    file.as_file().sync_all()?;
-    file.persist(target).map(drop).map_err(|error| error.error)
 }
 
 /// Sets secrets and values in an AVS's section, and adds grants. Returns whether the file changed.
@@ -255,7 +243,7 @@ pub fn provide(config: &Path, avs: &AvsId, provided: &PluginInputs, grants: &[Im
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use eigenshift_config::listener_url;
 use eigenshift_config::lookalikes::{self, Lookalike};
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
-use eigenshift_env::files::{FileError, file_error, is_utf16, not_utf8, read_text};
+use eigenshift_env::files::{FileError, file_error, read_text};
 use eigenshift_types::AvsId;
 
 use super::{Config, validate};
@@ -15,9 +15,6 @@ const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 /// Why the text of a configuration file is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ParseError {
-    /// Holds the diagnosis of [`not_utf8`].
-    #[error("{0}")]
-    Encoding(String),
     #[error("line {line}, column {column} has {lookalike}")]
     Lookalike { line: usize, column: usize, lookalike: Lookalike },
     #[error("{}", validate::explain(.0))]
@@ -102,11 +99,8 @@ fn resolve_path(base: &Path, path: &Path) -> PathBuf {
     }
 }
 
-/// Checks whether a parse error has a cause that an editor does not show: UTF-16 encoding, or a character that looks like ASCII.
+/// Checks whether a parse error has a cause that an editor does not show: a character that looks like ASCII.
 fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
-    if is_utf16(text.as_bytes()) {
-        return Some(ParseError::Encoding(not_utf8(text.as_bytes())));
-    }
     let line = error.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
     // Comments and strings may contain any character, so report this character only if replacing it lets the parser get further.
@@ -189,8 +183,6 @@ mod tests {
             assert_eq!(parse(&EXAMPLE.replacen(id, written, 1)).unwrap_err(), format!("line {line}{expected}"));
         }
         parse(&EXAMPLE.replacen(id, &format!("{id} #\u{a0}\u{201c}ours\u{201d}"), 1)).unwrap();
-        let wide: String = EXAMPLE.chars().flat_map(|character| [character, '\0']).collect();
-        assert!(parse(&wide).unwrap_err().contains("UTF-16"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eigenshift_config::{FromText, InvalidText};
-use eigenshift_env::files::{FileError, file_error, read_private, without_bom};
+use eigenshift_env::files::{FileError, decode_secret, file_error, read_private};
 use eigenshift_plugin::capability::secrets::MAX_SECRET_BYTES;
 use eigenshift_plugin::egress::{Network, NetworkError, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
@@ -62,8 +62,8 @@ fn read_secret(name: &str, path: &Path) -> Result<SecretValue, FileError> {
 
 /// The content of a secret's file, without the line break that editors add at the end.
 pub(crate) fn parse_secret(name: &str, path: &Path, bytes: &[u8]) -> Result<SecretValue, FileError> {
-    let value = without_bom(bytes);
-    let value = value.strip_suffix(b"\n").unwrap_or(value);
+    let value = decode_secret(bytes);
+    let value = value.strip_suffix(b"\n").unwrap_or(&value);
     let value = value.strip_suffix(b"\r").unwrap_or(value);
     SecretValue::new(value.to_vec()).map_err(|error| file_error(path, format!("the secret `{name}`: {error}")))
 }

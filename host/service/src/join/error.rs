@@ -1,7 +1,6 @@
 //! Why `eigenshift avs join` or `eigenshift avs describe` stops.
 
-use eigenshift_release::descriptor::printable;
-use eigenshift_types::{Address, AvsId, B256};
+use eigenshift_types::{Address, AvsId, B256, Printable};
 
 /// Why an operator cannot join an AVS, or a descriptor cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -79,9 +78,9 @@ impl JoinError {
     }
 }
 
-/// Returns text as one line of printable ASCII. Unlike [`printable`], it omits nothing.
+/// Returns text as one line of printable ASCII. It omits nothing.
 pub fn one_line(text: &str) -> String {
-    text.replace('\n', "; ").chars().map(|character| printable(&character.to_string())).collect()
+    Printable::Ascii.of(&text.replace('\n', "; "))
 }
 
 #[cfg(test)]

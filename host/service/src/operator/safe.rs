@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use eigenshift_chain::TransactionRequest;
-use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
+use eigenshift_env::files::{FileError, file_error, file_io_error, read_text};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_types::{Address, keccak256};
 use serde_json::{Value, json};
 
@@ -56,12 +57,12 @@ fn checksum_preimage(value: &Value) -> String {
 /// Writes the batch. Overwrites an earlier batch, but no other file: key files end in `.json`, too.
 pub fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
     if path.exists() {
-        let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE_BYTES)?).unwrap_or_default();
+        let old: Value = serde_json::from_str(&read_text(path, MAX_FILE_BYTES).unwrap_or_default()).unwrap_or_default();
         if old.get("transactions").is_none() {
             return Err(file_error(path, "the file exists, and is not a Safe batch; choose another name"));
         }
     }
-    std::fs::write(path, format!("{batch:#}\n")).map_err(|error| file_io_error(path, &error))
+    rewrite(path, format!("{batch:#}\n").as_bytes(), Access::Default).map_err(|error| file_io_error(path, &error))
 }
 
 #[cfg(test)]

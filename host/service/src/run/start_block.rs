@@ -10,6 +10,7 @@ use alloy_primitives::Address;
 use alloy_sol_types::SolEvent;
 use eigenshift_chain::avs_base::{Answered, Asked, countCall, maxCallbackGasCall};
 use eigenshift_chain::calls::try_call;
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::source::search::header;
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_env::Env;
@@ -105,25 +106,18 @@ impl Search {
         if !is_base || try_call(chain, contract, countCall {}, at).await?.unwrap_or(0) == 0 {
             return Ok(());
         }
-        let mut to = self.head.block.number;
-        let mut span = PAGE_BLOCKS;
-        loop {
-            let from = to.saturating_sub(span - 1);
+        let mut pager = Pager::new(PAGE_BLOCKS, PAGE_BLOCKS);
+        pager.walk(Direction::Backward, 0, self.head.block.number);
+        while let Some((from, to)) = pager.page() {
             let topics0 = vec![Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH];
-            let logs = match chain.logs(&LogFilter { address: contract, topics0, from, to }).await {
-                // The endpoint may still have the page's newer blocks.
-                Err(error) if error.is_pruned_logs() && span > 1 => {
-                    span /= 2;
-                    continue;
-                }
-                logs => logs?,
-            };
+            let filter = LogFilter { address: contract, topics0, from, to };
+            let Some(logs) = pager.record(chain.logs(&filter).await)? else { continue };
             let has_more = logs.iter().rev().all(|log| self.add(log));
             if !has_more || from == 0 || header(chain, from).await?.timestamp <= self.overdue_until {
-                return Ok(());
+                break;
             }
-            to = from - 1;
         }
+        Ok(())
     }
 
     /// Takes the next older event. Returns whether to continue.

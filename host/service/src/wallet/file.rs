@@ -1,14 +1,12 @@
 //! The file that carries a node's requests to the operator's wallet, and the signature back.
 
-use std::fs::Permissions;
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use eigenshift_bls::{ContractKey, Curve, PublicKey, Scheme, Signature};
 use eigenshift_chain::Chain;
 use eigenshift_chain::registry::KeyProof;
-use eigenshift_env::files::{file_io_error, read_bounded};
+use eigenshift_env::files::{file_io_error, read_text};
+use eigenshift_env::replace::{Access, replace};
 use eigenshift_types::{Address, Bytes, Join, Registry, RegistryKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -85,7 +83,7 @@ impl WalletFile {
 
     /// Reads and checks the file. Blocks.
     pub fn read(path: &Path) -> Result<Self, ServiceError> {
-        let file = read_bounded(path, MAX_FILE_BYTES).ok().and_then(|bytes| Self::parse(&bytes));
+        let file = read_text(path, MAX_FILE_BYTES).ok().and_then(|text| Self::parse(text.as_bytes()));
         Ok(file.ok_or_else(|| WalletError::File(path.display().to_string()))?)
     }
 
@@ -116,15 +114,8 @@ impl WalletFile {
 
     /// Replaces the file atomically, because `avs join` polls it. Blocks.
     pub(super) fn write(&self, path: &Path) -> Result<(), ServiceError> {
-        let write = || -> io::Result<()> {
-            let target = std::path::absolute(path)?;
-            let mut file = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(Path::new("/")))?;
-            writeln!(file, "{:#}", json!(self))?;
-            file.as_file().set_permissions(Permissions::from_mode(0o644))?;
-            file.as_file().sync_all()?;
-            file.persist(&target).map(drop).map_err(|error| error.error)
-        };
-        Ok(write().map_err(|error| file_io_error(path, &error))?)
+        let text = format!("{:#}\n", json!(self));
+        Ok(replace(path, text.as_bytes(), Access::Public).map_err(|error| file_io_error(path, &error))?)
     }
 
     /// Decodes the signing key. `None` if it is invalid, or lacks a proof that its registry needs.

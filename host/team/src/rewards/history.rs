@@ -5,6 +5,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::source::search::{self, Boundary};
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
@@ -141,25 +142,16 @@ impl<'a> History<'a> {
         let end = blocks_around(self.chain, self.terms.to.end(), start.before, self.finalized).await?;
         let Some(last) = end.before else { return Ok(BTreeMap::new()) };
         let mut tally = Tally::default();
-        let mut from = start.after.block.number;
-        let mut blocks = PAGE_BLOCKS;
-        while from <= last.block.number {
-            let to = from.saturating_add(blocks - 1).min(last.block.number);
+        let mut pager = Pager::new(PAGE_BLOCKS, PAGE_BLOCKS);
+        pager.walk(Direction::Forward, start.after.block.number, last.block.number);
+        while let Some((from, to)) = pager.page() {
             let filter = LogFilter { address: self.terms.checker, topics0: TOPICS.to_vec(), from, to };
-            let logs = match self.chain.logs(&filter).await {
-                Err(Error::TooLarge { .. }) if blocks > 1 => {
-                    blocks = blocks.div_ceil(4);
-                    continue;
-                }
-                logs => logs.map_err(|error| self.on_chain(error))?,
-            };
-            for log in &logs {
+            let logs = pager.record(self.chain.logs(&filter).await).map_err(|error| self.on_chain(error))?;
+            for log in logs.iter().flatten() {
                 if let Some(checked) = Checked::of(log, self.terms.service_manager) {
                     tally.add(&checked, self.operators_of_time(checked.table, last.block.hash).await?)?;
                 }
             }
-            from = to + 1;
-            blocks = (blocks + blocks.div_ceil(4)).min(PAGE_BLOCKS);
         }
         Ok(tally.finish())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_text};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_types::{Address, B256, TableRegistry, keccak256};
 use serde::{Deserialize, Serialize};
 
@@ -123,7 +124,7 @@ impl Plan {
         if path.exists() && PlanFile::read(path).is_err() {
             return Err(file_error(path, "it exists, and is not a plan: choose another file with --out"));
         }
-        std::fs::write(path, self.text()).map_err(|error| file_io_error(path, &error))
+        rewrite(path, self.text().as_bytes(), Access::Default).map_err(|error| file_io_error(path, &error))
     }
 }
 

@@ -9,6 +9,7 @@
 )]
 
 mod domains;
+mod printable;
 mod text;
 
 use alloy_primitives::{Address, B256, Bytes, U256, U512, address, b256, hex, keccak256};

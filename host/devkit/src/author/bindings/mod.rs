@@ -22,6 +22,7 @@ mod typescript;
 use std::path::Path;
 
 use eigenshift_env::files::{file_io_error, read_text};
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_plugin::base::EmbeddedSchema;
 
 use super::template::Language;
@@ -106,7 +107,7 @@ pub fn sync(folder: &Path, language: Language) -> Result<Option<Synced>, Binding
         return Err(BindingsError::NotGenerated(path));
     }
     std::fs::create_dir_all(path.parent().unwrap_or(folder))
-        .and_then(|()| std::fs::write(&path, text))
+        .and_then(|()| rewrite(&path, text.as_bytes(), Access::Default))
         .map_err(|error| file_io_error(&path, &error))?;
     Ok(Some(Synced { artifact, rewritten: Some(name) }))
 }

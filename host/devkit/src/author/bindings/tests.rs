@@ -103,7 +103,7 @@ fn the_json_of_every_compiler_is_read() {
         json!({ "contracts": { "C.sol:C": { "abi": abi, "bin": "6001" }, "C.sol:I": { "abi": [], "bin": "" } } }),
         json!({ "contracts": { "C.sol": { "C": { "abi": abi, "evm": { "bytecode": { "object": "6001" } } } } } }),
     ] {
-        let artifact = Artifact::parse(Path::new("C.json"), &format!("\u{feff}{json}")).unwrap();
+        let artifact = Artifact::parse(Path::new("C.json"), &json.to_string()).unwrap();
         assert!(artifact.has_base());
         assert_eq!(artifact.bytecode().unwrap().to_string(), "0x6001");
     }

@@ -1,6 +1,6 @@
 //! The record of what a release has vendored, by which `eigenshift plugin update` recognizes the author's edits.
 
-use eigenshift_env::files::without_bom;
+use eigenshift_env::files::decode;
 use eigenshift_types::keccak256;
 
 /// Its first line is `release VERSION`, and each further one is `CHECKSUM PATH`.
@@ -8,8 +8,8 @@ pub const CHECKSUMS_FILE: &str = "CHECKSUMS";
 
 /// The first 8 bytes of a text's Keccak-256 hash. Ignores line endings, which git converts, and a byte order mark.
 pub fn checksum(content: &[u8]) -> String {
-    let text = String::from_utf8_lossy(without_bom(content)).replace("\r\n", "\n");
-    format!("{:.16}", hex::encode(keccak256(text.as_bytes())))
+    let text = decode(content).map(|text| text.replace("\r\n", "\n"));
+    format!("{:.16}", hex::encode(keccak256(text.as_deref().map_or(content, str::as_bytes))))
 }
 
 /// Returns the file for these pairs of path and text.

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
+use eigenshift_env::replace::{Access, rewrite};
 
 use crate::author::error::AuthorError;
 use crate::author::template::checksums::checksum;
@@ -172,16 +172,7 @@ impl Vendored {
 
 fn write(path: &Path, text: &str) -> io::Result<()> {
     std::fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
-    // The name is fixed, so that the next run removes what an interrupted one has left.
-    let unfinished = with_suffix(path, ".eigenshift-tmp");
-    if unfinished.symlink_metadata().is_ok() {
-        std::fs::remove_file(&unfinished)?;
-    }
-    File::create_new(&unfinished)?.write_all(text.as_bytes())?;
-    if let Ok(old) = path.metadata() {
-        std::fs::set_permissions(&unfinished, old.permissions())?;
-    }
-    std::fs::rename(&unfinished, path)
+    rewrite(path, text.as_bytes(), Access::Default)
 }
 
 fn remove(path: &Path) -> io::Result<()> {
