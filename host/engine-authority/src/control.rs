@@ -13,7 +13,7 @@ use crate::guard::locks::{Permit, Question};
 
 /// Only [`Authority::new`] returns one. Give it to the code that serves the operator's commands, and to nothing else.
 #[derive(Clone)]
-pub struct OperatorControl(pub Arc<Authority>);
+pub struct OperatorControl(pub(crate) Arc<Authority>);
 
 impl OperatorControl {
     /// Follows a change of the operator's configuration. Without a `threshold`, the former one stays.

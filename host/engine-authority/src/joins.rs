@@ -168,9 +168,18 @@ impl Authority {
 mod tests {
     use super::*;
 
+    /// A join of the same operator for each seed of a key, and block.
+    fn sample((seed, block): (u8, u64)) -> Credential {
+        let signed = eigenshift_testing::ledger::Sim::empty().join(0, Default::default());
+        let mut join = Credential::of(&signed, &signed.join.service, signed.join.cluster_id).unwrap();
+        join.key = eigenshift_types::NodeKey::from_seed(&[seed; 32]).public();
+        join.block = block;
+        join
+    }
+
     #[test]
     fn a_join_replaces_only_an_earlier_one_and_a_future_block_bars_no_later_join() {
-        let [old, current, future, next] = [(1, 10), (2, 20), (3, 1 << 40), (4, 31)].map(Credential::sample);
+        let [old, current, future, next] = [(1, 10), (2, 20), (3, 1 << 40), (4, 31)].map(sample);
         let mut pinned = PinnedCluster { id: ClusterId(Default::default()), start_block: 0, joins: BTreeMap::new() };
         let mut key_after = |join: &Credential| {
             pinned.pin(join, 30);
@@ -182,7 +191,7 @@ mod tests {
 
     #[test]
     fn former_operators_make_room_and_a_registered_one_keeps_its_pin() {
-        let [old, current] = [(1, 10), (2, 20)].map(Credential::sample);
+        let [old, current] = [(1, 10), (2, 20)].map(sample);
         let of = |account: usize| {
             let mut join = current;
             join.operator = Address::left_padding_from(&account.to_be_bytes());

@@ -13,8 +13,20 @@
 //! - [`attempt`]: turns a candidate into a warrant, or repeats the locked answer. [`warrant`]: calls the plugin, and signs.
 //! - [`inquiry`]: admits `observe` and dry runs. [`batch`]: signs batches. [`keys`]: the key, and the retired ones.
 //! - [`certificates`]: verifies what the node serves.
+//! - [`versions`]: the versions of the logic that may run. [`bls_key`]: a local or remote signing key.
+//! - [`guard`]: the signing guard. `upkeep`: the writes to it that the engine may ask for. [`control`]: those of the operator.
 //!
-//! A test fails if these modules name the ledger's state, or a part of the engine that can read it.
+//! # Guarantees
+//! - This crate depends on neither `eigenshift-ledger` nor `eigenshift-consensus`, not even indirectly.
+//! - A response leaves it only after the signing guard has persisted it, and never conflicts with an earlier one, unless the operator
+//!   has unlocked the question.
+//! - Once it is constructed, only [`Authority::admit_version`] adds a version. Only the one [`OperatorControl`] changes the publishers,
+//!   opens a lock, or consents to weaker terms.
+//! - Other crates can read the guard, prune it and close it. None of that permits a signature.
+//!
+//! # Not here
+//! Which tasks to respond to, and the delivery of responses (`eigenshift-engine`); the key of the transactions' sender
+//! (`eigenshift-engine-outbox`).
 
 pub mod attempt;
 pub mod batch;

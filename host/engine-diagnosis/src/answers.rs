@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use eigenshift_env::Clock;
 use eigenshift_env::cache::Cache;
+use eigenshift_types::{Outcome, Printable};
+
+use crate::{Event, Subscriber};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, SignedResponse, TaskIndex};
@@ -52,7 +56,7 @@ fn truncate_payload(payload: &Bytes) -> Bytes {
 }
 
 fn sanitize(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(MAX_REASON_CHARS).collect()
+    Printable::Blanked.prefix(text, MAX_REASON_CHARS)
 }
 
 impl fmt::Display for SignedAnswer {
@@ -151,23 +155,23 @@ impl Answers {
         answers.put(task, TaskRecord { answer, unsent });
     }
 
-    pub fn signed(&self, task: TaskIndex, responses: &[SignedResponse]) {
+    fn signed(&self, task: TaskIndex, responses: &[SignedResponse]) {
         self.set(task, Answer::signed(responses));
     }
 
-    pub fn missing(&self, task: TaskIndex, why: &str) {
+    fn missing(&self, task: TaskIndex, why: &str) {
         self.set(task, Answer::missing(why));
     }
 
     /// Records why the aggregator rejected a signed response, or clears that reason if `refusal` is none.
-    pub fn delivered(&self, task: TaskIndex, refusal: Option<&str>) {
+    fn delivered(&self, task: TaskIndex, refusal: Option<&str>) {
         if let Some(TaskRecord { answer: Answer::Signed { refused, .. }, .. }) = self.0.lock().get_mut(&task) {
             *refused = refusal.map(|why| sanitize(&format!("the aggregator rejects it: {why}")));
         }
     }
 
     /// Records why the certified result was not submitted, or clears that reason if `unsent` is none.
-    pub fn submitted(&self, task: TaskIndex, unsent: Option<&str>) {
+    fn submitted(&self, task: TaskIndex, unsent: Option<&str>) {
         if let Some(record) = self.0.lock().get_mut(&task) {
             record.unsent = unsent.map(sanitize);
         }
@@ -185,6 +189,27 @@ impl Answers {
             // The other operators certified a result, and this operator is the task's aggregator.
             (Answer::Missing { why }, Some(unsent)) => Answer::missing(format_args!("{why}; {unsent}")),
             _ => answer.clone(),
+        }
+    }
+}
+
+impl Subscriber for Answers {
+    fn on_event(&self, event: Event<'_>, _: &dyn Clock) {
+        match event {
+            Event::Working { task, what: why }
+            | Event::NoResponse { task, why, .. }
+            | Event::Blocked { task, why, .. } => self.missing(task.spec.index, why),
+            Event::Signed { task, responses, .. } => self.signed(task.spec.index, responses),
+            Event::Delivered { task, failure, .. } => self.delivered(task, failure),
+            Event::Submitted { task } => self.submitted(task.spec.index, None),
+            Event::NotSubmitted { task, refusal: refusal @ Some(_), .. } => self.submitted(task.spec.index, refusal),
+            // Another aggregator may have succeeded, and the revert of a second answer is no fault.
+            Event::Outcome { task, outcome, .. }
+                if matches!(outcome, Outcome::Finalized { .. }) || outcome.is_answered_elsewhere() =>
+            {
+                self.submitted(task, None)
+            }
+            _ => {}
         }
     }
 }

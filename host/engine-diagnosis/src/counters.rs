@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eigenshift_chain::refunds::LossReason;
+use eigenshift_env::Clock;
 use eigenshift_ledger::queue::Closing;
-use eigenshift_types::Outcome;
+use eigenshift_types::{Outcome, TriggerId};
 use parking_lot::Mutex;
 use strum::VariantArray;
+
+use crate::{Ending, Event, Subscriber};
 
 /// What the engine counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
@@ -215,19 +218,44 @@ fn add(counts: &mut Counts, event: &'static str, code: &str, has_capacity: bool)
     has_capacity
 }
 
+impl Subscriber for Counters {
+    fn on_event(&self, event: Event<'_>, _: &dyn Clock) {
+        match event {
+            Event::Observed { error, .. } => {
+                self.add(Counter::Observation, if error.is_none() { "given" } else { "failed" })
+            }
+            Event::NoResponse { is_final: true, .. } => self.add(Counter::NoAnswer, "given-up"),
+            Event::NoResponse { .. } | Event::Blocked { is_new: true, .. } => self.add(Counter::NoAnswer, "will-retry"),
+            Event::Delivered { failure: Some(_), .. } => self.add(Counter::ResponseUndelivered, "will-retry"),
+            Event::AttemptEnded { ending: Ending::Delayed, .. } => self.add(Counter::Task, "delayed"),
+            Event::Outcome { outcome, is_own, .. } => {
+                self.add(Counter::Task, outcome_name(outcome));
+                if let Some(is_own) = is_own {
+                    self.add(Counter::OwnResponse, if is_own { "in-certificate" } else { "missed" });
+                }
+            }
+            Event::Closed { trigger: TriggerId::Event { .. }, why } => self.add(Counter::Question, why.name()),
+            Event::Closed { trigger, .. } => {
+                self.add(Counter::TriggerGivenUp, if trigger.application_key().is_some() { "request" } else { "slot" });
+            }
+            _ => {}
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use eigenshift_ledger::command::HealthIssue;
 
     use super::*;
-    use crate::times::Step;
+    use crate::times::TimedStep;
 
     /// These labels are derived from the names of variants. A renamed variant needs `#[strum(serialize = "...")]`.
     #[test]
     fn labels_in_metrics_are_stable() {
         assert_eq!(Closing::ALL.map(Closing::name).join(" "), "answered gone rejected deadline abandoned overflow");
         assert_eq!(Counter::Loss.initial_codes().join(" "), "no-refund short-refund not-received reverted cancelled");
-        assert_eq!(Step::ALL.map(Step::as_str).join(" "), "answer send confirm");
+        assert_eq!(TimedStep::ALL.map(TimedStep::as_str).join(" "), "answer send confirm");
         assert_eq!(
             <HealthIssue as strum::VariantNames>::VARIANTS.join(" "),
             "stopping chain-silent chain-behind no-funds no-bundle unreachable obstructive wrong-clock signer-fails \

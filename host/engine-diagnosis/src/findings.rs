@@ -5,13 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::Clock;
 use eigenshift_env::cache::Cache;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, NodeId};
+use eigenshift_types::{B256, NodeId, Printable, keccak256};
 use serde::{Deserialize, Serialize};
 
 use super::causes::Cause;
+use crate::{Ending, Event, Subscriber};
 
 /// Exceeds the number of questions that can wait or run with the default settings.
 const MAX_OPEN: usize = 70_000;
@@ -21,11 +23,10 @@ const MAX_REQUESTS: usize = 4096;
 const MAX_ATTEMPTS: usize = 8;
 const MAX_DETAIL_BYTES: usize = 512;
 
-/// Removes control characters, including those that reorder text. Of a long text, it keeps the start, which has the
+/// Makes a text printable. Of a long text, it keeps the start, which has the
 /// error, and the end, which has the advice.
 pub fn printable(text: &str) -> String {
     const GAP: &str = " ... ";
-    let is_bidi = |letter: char| matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let parts = if text.len() <= MAX_DETAIL_BYTES {
         [text, "", ""]
     } else {
@@ -33,8 +34,7 @@ pub fn printable(text: &str) -> String {
         let tail = text.ceil_char_boundary(text.len() - MAX_DETAIL_BYTES / 4);
         [text.get(..head).unwrap_or_default(), GAP, text.get(tail..).unwrap_or_default()]
     };
-    let letters = parts.into_iter().flat_map(str::chars);
-    letters.map(|letter| if letter.is_control() || is_bidi(letter) { ' ' } else { letter }).collect()
+    Printable::Blanked.of(&parts.concat())
 }
 
 /// Replaces the line breaks of a backtrace, which the sandbox has escaped.
@@ -100,7 +100,7 @@ pub struct NodeReport {
 
 /// The part of the work that can fail.
 #[derive(Clone, Copy)]
-pub enum Step {
+enum Duty {
     Creation,
     /// What a node verifies before it calls the plugin or signs.
     Check,
@@ -142,12 +142,12 @@ struct Finding {
 }
 
 impl Finding {
-    const fn slot(&mut self, step: Step) -> &mut Option<Fault> {
+    const fn slot(&mut self, step: Duty) -> &mut Option<Fault> {
         match step {
-            Step::Creation => &mut self.creation,
-            Step::Check => &mut self.check,
-            Step::Call => &mut self.call,
-            Step::Submission => &mut self.submission,
+            Duty::Creation => &mut self.creation,
+            Duty::Check => &mut self.check,
+            Duty::Call => &mut self.call,
+            Duty::Submission => &mut self.submission,
         }
     }
 }
@@ -164,7 +164,7 @@ pub struct Findings {
     open: Cache<TriggerId, Finding, MAX_OPEN>,
     ended: Cache<TriggerId, Past, MAX_ENDED>,
     /// The decoded requests that this node has failed to observe. They have no task, so the ledger lacks them.
-    pub requests: Cache<TriggerId, String, MAX_REQUESTS>,
+    requests: Cache<TriggerId, String, MAX_REQUESTS>,
 }
 
 impl Findings {
@@ -177,26 +177,26 @@ impl Findings {
         change(finding);
     }
 
-    pub fn failed(&self, trigger: &TriggerId, bundle: B256, step: Step, fault: Fault) {
+    fn failed(&self, trigger: &TriggerId, bundle: B256, step: Duty, fault: Fault) {
         self.update(trigger, bundle, |finding| *finding.slot(step) = Some(fault));
     }
 
-    pub fn succeeded(&self, trigger: &TriggerId, step: Step) {
+    fn succeeded(&self, trigger: &TriggerId, step: Duty) {
         if let Some(finding) = self.open.lock().peek_mut(trigger) {
             *finding.slot(step) = None;
         }
     }
 
     /// Records the outcome of a call that computes a response or an observation.
-    pub fn called(&self, trigger: &TriggerId, bundle: B256, error: Option<&CallError>) {
-        self.succeeded(trigger, Step::Check);
+    fn called(&self, trigger: &TriggerId, bundle: B256, error: Option<&CallError>) {
+        self.succeeded(trigger, Duty::Check);
         match error {
-            Some(error) => self.failed(trigger, bundle, Step::Call, Fault::of_call(error)),
-            None => self.succeeded(trigger, Step::Call),
+            Some(error) => self.failed(trigger, bundle, Duty::Call, Fault::of_call(error)),
+            None => self.succeeded(trigger, Duty::Call),
         }
     }
 
-    pub fn signed(&self, trigger: &TriggerId, bundle: B256, fingerprint: B256, now: Duration) {
+    fn signed(&self, trigger: &TriggerId, bundle: B256, fingerprint: B256, now: Duration) {
         self.update(trigger, bundle, |finding| {
             finding.check = None;
             finding.call = None;
@@ -206,7 +206,7 @@ impl Findings {
     }
 
     /// Keeps the first attempt and the latest ones. `attempt.number` is 0 if the ledger no longer has the count.
-    pub fn attempt_ended(&self, trigger: &TriggerId, mut attempt: EndedAttempt) {
+    fn attempt_ended(&self, trigger: &TriggerId, mut attempt: EndedAttempt) {
         let mut open = self.open.lock();
         let finding = open.get_or_insert_mut_ref(trigger, Finding::default);
         if let Some(signature) = &mut finding.signature {
@@ -223,7 +223,7 @@ impl Findings {
         finding.attempts.push(attempt);
     }
 
-    pub fn question_ended(&self, trigger: &TriggerId, latency_ms: Option<u64>) {
+    fn question_ended(&self, trigger: &TriggerId, latency_ms: Option<u64>) {
         let Some(Finding { attempts, .. }) = self.open.lock().pop(trigger) else { return };
         self.ended.put(trigger.clone(), Past { attempts, latency_ms });
     }
@@ -231,6 +231,11 @@ impl Findings {
     /// Why this node's last call for a response or an observation failed.
     pub fn call_cause(&self, trigger: &TriggerId) -> Option<Cause> {
         Some(self.open.lock().peek(trigger)?.call.as_ref()?.cause)
+    }
+
+    /// The decoded request of a question that this node has failed to observe.
+    pub fn request(&self, trigger: &TriggerId) -> Option<String> {
+        self.requests.lock().peek(trigger).cloned()
     }
 
     pub fn past(&self, trigger: &TriggerId) -> Past {
@@ -254,6 +259,50 @@ impl Findings {
             response: finding.call.as_ref().or(finding.check.as_ref()).cloned(),
             creation: finding.creation.clone(),
             submission: finding.submission.clone(),
+        }
+    }
+}
+
+impl Subscriber for Findings {
+    fn on_event(&self, event: Event<'_>, clock: &dyn Clock) {
+        match event {
+            Event::Started { trigger, bundle, fault: Some(fault) } => {
+                self.failed(trigger, bundle, Duty::Creation, fault.clone())
+            }
+            Event::Started { trigger, fault: None, .. } => self.succeeded(trigger, Duty::Creation),
+            Event::Observed { trigger, bundle, error, request } => {
+                self.called(trigger, bundle, error);
+                if let Some(request) = request {
+                    self.requests.put(trigger.clone(), request.to_owned());
+                }
+            }
+            Event::Checked { task } => self.succeeded(&task.trigger, Duty::Check),
+            Event::Called { task, error } => self.called(&task.trigger, task.spec.bundle_digest, error),
+            Event::NoResponse { task, cause, why, .. } => {
+                self.failed(&task.trigger, task.spec.bundle_digest, Duty::Check, Fault::new(cause, why))
+            }
+            Event::Signed { task, responses, .. } => {
+                let digests: Vec<_> = responses.iter().map(|response| response.digest.0).collect();
+                self.signed(
+                    &task.trigger,
+                    task.spec.bundle_digest,
+                    keccak256(digests.as_flattened()),
+                    clock.monotonic(),
+                );
+            }
+            Event::Submitted { task } => self.succeeded(&task.trigger, Duty::Submission),
+            Event::NotSubmitted { task, fault: Some(fault), .. } => {
+                self.failed(&task.trigger, task.spec.bundle_digest, Duty::Submission, fault.clone())
+            }
+            Event::AttemptEnded { task, attempt, ending, is_last } => {
+                self.attempt_ended(&task.trigger, attempt);
+                if is_last {
+                    let latency_ms = if let Ending::Answered { latency_ms } = ending { latency_ms } else { None };
+                    self.question_ended(&task.trigger, latency_ms);
+                }
+            }
+            Event::Closed { trigger, .. } => self.question_ended(trigger, None),
+            _ => {}
         }
     }
 }

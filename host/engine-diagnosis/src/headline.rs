@@ -95,11 +95,11 @@ fn tally_gap(tally: &[TallyStatus], is_answering: bool) -> Option<(Progress, Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rules::Verdict;
+    use crate::rules::SharedDiagnosis;
 
     fn group(cause: Cause, count: usize) -> DiagnosisGroup {
         DiagnosisGroup {
-            diagnosis: Verdict::plain(cause, "<b>").describe(),
+            diagnosis: SharedDiagnosis::plain(cause, "<b>").describe(),
             count,
             oldest: None,
             oldest_age_seconds: 60,

@@ -2,7 +2,11 @@
 
 use std::collections::VecDeque;
 
+use eigenshift_env::Clock;
+use eigenshift_ledger::queue::Closing;
 use eigenshift_types::B256;
+
+use crate::{Ending, Event, Subscriber};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use parking_lot::Mutex;
@@ -92,20 +96,20 @@ pub struct History {
     pub activations: Vec<Activation>,
 }
 
-/// What happened between two looks at the ledger.
-#[derive(Default)]
-pub struct Sample {
-    /// One for each answer. None if this node did not see the task's creation.
-    pub latencies_ms: Vec<Option<u64>>,
-    pub failures: u32,
-    /// Whether a question, slot or request has ended for good without an answer.
-    pub has_loss: bool,
-    pub backlog: usize,
-    pub activated: Option<B256>,
+/// One change to a history.
+#[derive(Clone, Copy)]
+enum Sample {
+    Ended(Ending),
+    /// A question, slot or request has ended for good without an answer.
+    Loss,
+    Counted {
+        backlog: usize,
+        activated: Option<B256>,
+    },
 }
 
 #[derive(Clone, Copy, Default)]
-struct Step {
+struct Bucket {
     point: HistoryPoint,
     latency_sum_ms: u64,
     timed_answers: u64,
@@ -116,7 +120,7 @@ struct Step {
 #[derive(Default)]
 struct Series {
     /// For each of [`Range::ALL`], the steps that had a sample. At most one of them is out of range.
-    steps: [VecDeque<Step>; 3],
+    steps: [VecDeque<Bucket>; 3],
     activations: VecDeque<(u64, B256)>,
     last_answer_ms: Option<u64>,
     last_loss_ms: Option<u64>,
@@ -126,17 +130,16 @@ struct Series {
 pub struct Recorder(Mutex<Series>);
 
 impl Recorder {
-    pub fn record(&self, now_ms: u64, sample: &Sample) {
+    fn record(&self, now_ms: u64, sample: Sample) {
         let mut series = self.0.lock();
-        if !sample.latencies_ms.is_empty() {
-            series.last_answer_ms = Some(now_ms);
-        }
-        if sample.has_loss {
-            series.last_loss_ms = Some(now_ms);
-        }
-        if let Some(bundle) = sample.activated {
-            series.activations.truncate(MAX_ACTIVATIONS - 1);
-            series.activations.push_front((now_ms, bundle));
+        match sample {
+            Sample::Ended(Ending::Answered { .. }) => series.last_answer_ms = Some(now_ms),
+            Sample::Ended(Ending::Failed { is_loss: true }) | Sample::Loss => series.last_loss_ms = Some(now_ms),
+            Sample::Counted { activated: Some(bundle), .. } => {
+                series.activations.truncate(MAX_ACTIVATIONS - 1);
+                series.activations.push_front((now_ms, bundle));
+            }
+            _ => {}
         }
         for (range, steps) in Range::ALL.into_iter().zip(&mut series.steps) {
             let at_ms = range.step_of(now_ms);
@@ -144,9 +147,9 @@ impl Recorder {
             while steps.pop_back_if(|step| step.point.at_ms > at_ms).is_some() {}
             if steps.back().is_none_or(|step| step.point.at_ms < at_ms) {
                 let backlog = steps.back().map_or(0, |step| step.last_backlog);
-                steps.push_back(Step {
+                steps.push_back(Bucket {
                     point: HistoryPoint { at_ms, backlog, ..HistoryPoint::default() },
-                    ..Step::default()
+                    ..Bucket::default()
                 });
             }
             while steps.get(1).is_some_and(|step| step.point.at_ms <= range.first_step(now_ms)) {
@@ -169,7 +172,7 @@ impl Recorder {
         let from_ms = range.first_step(now_ms);
         let recorded = Range::ALL.into_iter().zip(&series.steps).filter(|(known, _)| *known == range);
         let mut recorded = recorded.flat_map(|(_, steps)| steps).peekable();
-        let mut latest: Option<&Step> = None;
+        let mut latest: Option<&Bucket> = None;
         let mut points = Vec::new();
         for at_ms in (0..range.steps()).map(|step| from_ms + step * range.step_ms()).take_while(|at| *at <= now_ms) {
             while let Some(step) = recorded.next_if(|step| step.point.at_ms <= at_ms) {
@@ -186,19 +189,37 @@ impl Recorder {
     }
 }
 
-impl Step {
-    fn add(&mut self, sample: &Sample) {
+impl Bucket {
+    fn add(&mut self, sample: Sample) {
         let point = &mut self.point;
-        for latency_ms in &sample.latencies_ms {
-            point.answers = point.answers.saturating_add(1);
-            point.max_latency_ms = point.max_latency_ms.max(*latency_ms);
-            self.latency_sum_ms = self.latency_sum_ms.saturating_add(latency_ms.unwrap_or_default());
-            self.timed_answers += u64::from(latency_ms.is_some());
+        match sample {
+            Sample::Ended(Ending::Answered { latency_ms }) => {
+                point.answers = point.answers.saturating_add(1);
+                point.max_latency_ms = point.max_latency_ms.max(latency_ms);
+                self.latency_sum_ms = self.latency_sum_ms.saturating_add(latency_ms.unwrap_or_default());
+                self.timed_answers += u64::from(latency_ms.is_some());
+                point.latency_ms = self.latency_sum_ms.checked_div(self.timed_answers);
+            }
+            Sample::Ended(Ending::Failed { .. }) => point.failures = point.failures.saturating_add(1),
+            Sample::Counted { backlog, .. } => {
+                point.backlog = point.backlog.max(backlog);
+                self.last_backlog = backlog;
+            }
+            Sample::Ended(Ending::Delayed) | Sample::Loss => {}
         }
-        point.latency_ms = self.latency_sum_ms.checked_div(self.timed_answers);
-        point.failures = point.failures.saturating_add(sample.failures);
-        point.backlog = point.backlog.max(sample.backlog);
-        self.last_backlog = sample.backlog;
+    }
+}
+
+impl Subscriber for Recorder {
+    fn on_event(&self, event: Event<'_>, clock: &dyn Clock) {
+        let sample = match event {
+            Event::AttemptEnded { ending, .. } => Sample::Ended(ending),
+            // Anybody can ask an invalid question.
+            Event::Closed { why, .. } if why.leaves_unanswered() && why != Closing::Rejected => Sample::Loss,
+            Event::Counted { open, activated } => Sample::Counted { backlog: open, activated },
+            _ => return,
+        };
+        self.record(clock.unix_ms(), sample);
     }
 }
 
@@ -211,12 +232,11 @@ mod tests {
     #[test]
     fn quiet_steps_keep_the_backlog_and_a_step_has_the_mean_latency() {
         let recorder = Recorder::default();
-        recorder.record(START_MS, &Sample { backlog: 9, ..Sample::default() });
-        let latencies_ms = vec![Some(10), None, Some(30)];
-        recorder.record(
-            START_MS + 1,
-            &Sample { latencies_ms, backlog: 6, activated: Some(B256::ZERO), ..Sample::default() },
-        );
+        recorder.record(START_MS, Sample::Counted { backlog: 9, activated: None });
+        for latency_ms in [Some(10), None, Some(30)] {
+            recorder.record(START_MS + 1, Sample::Ended(Ending::Answered { latency_ms }));
+        }
+        recorder.record(START_MS + 1, Sample::Counted { backlog: 6, activated: Some(B256::ZERO) });
         let history = recorder.history(Range::Minutes, START_MS + 10_000, |_| None);
         let rows: Vec<_> = history.points.iter().map(|at| (at.answers, at.latency_ms, at.backlog)).collect();
         assert_eq!(rows, [(3, Some(20), 9), (0, None, 6), (0, None, 6)]);
@@ -230,9 +250,9 @@ mod tests {
     #[test]
     fn memory_is_bounded_whatever_the_clock_does() {
         let recorder = Recorder::default();
-        let sample = Sample { activated: Some(B256::ZERO), ..Sample::default() };
+        let sample = Sample::Counted { backlog: 0, activated: Some(B256::ZERO) };
         for second in (0..200_000).step_by(7).chain([5, u64::MAX / 2000]) {
-            recorder.record(START_MS + second * 1000, &sample);
+            recorder.record(START_MS + second * 1000, sample);
             let series = recorder.0.lock();
             assert!(series.steps.iter().all(|steps| steps.len() <= 97) && series.activations.len() <= MAX_ACTIVATIONS);
         }

@@ -1,13 +1,26 @@
-//! Says why a question has no answer, and who must act. `avs::examiner` collects the inputs.
+//! Records what happens to questions and responses on this node. Says why a question has no answer, and who must act.
+//!
+//! The engine reports each occurrence once, as an [`Event`]. The [`Reporter`] passes it to every [`Subscriber`].
 //!
 //! # Layout
-//! - [`causes`]: the vocabulary. [`findings`]: what has failed on this node. [`reason`]: how the ledger stores a cause.
+//! - The subscribers: [`counters`] for metrics, [`findings`] for each question, [`answers`] for each task, and [`history`] for the chart.
+//! - [`failures`]: counts and logs the failures of a retry loop. [`times`]: latencies.
+//! - [`causes`]: the vocabulary. [`reason`]: a cause with its text, and how the ledger stores both.
 //! - [`rules`]: finds the first cause of one question. [`headline`]: sums up all of them.
 //! - [`tally`]: what the contract says about its questions.
+//!
+//! # Guarantees
+//! - Findings, answers and history change only through an [`Event`]. They are bounded, and in memory only.
+//! - They are for people. The engine keeps the state that its decisions need elsewhere, so a lost record changes no answer.
+//! - [`rules`] and [`headline`] do no I/O.
+//!
+//! # Not here
+//! Collecting a diagnosis's inputs from the ledger and from other members, and the health checks (`eigenshift-engine`).
 
 pub mod answers;
 pub mod causes;
 pub mod counters;
+mod event;
 pub mod failures;
 pub mod findings;
 pub mod headline;
@@ -17,14 +30,4 @@ pub mod rules;
 pub mod tally;
 pub mod times;
 
-use crate::counters::Counters;
-use crate::history::Recorder;
-use findings::Findings;
-
-/// The diagnostic records of one AVS.
-#[derive(Default)]
-pub struct Reporter {
-    pub counters: Counters,
-    pub findings: Findings,
-    pub history: Recorder,
-}
+pub use event::{Ending, Event, Reporter, Subscriber};

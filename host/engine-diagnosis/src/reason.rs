@@ -1,7 +1,7 @@
-//! Carries a [`Cause`] through a type that has only text: the ledger's reason for a failed attempt, and the errors whose
-//! variants are frozen. The text begins with a tag and a colon. Earlier releases read the same tags, so they must not change.
+//! Why an attempt has failed, with its [`Cause`]. The ledger stores only text, so there the text begins with a tag and a colon. Earlier
+//! releases read the same tags, so they must not change. `CallError`, whose variants are frozen, carries three of them too.
 
-use std::fmt::Display;
+use std::fmt::{Display, Formatter};
 
 use super::causes::Cause;
 
@@ -23,11 +23,39 @@ const fn tag(cause: Cause) -> &'static str {
     if matches!(cause, Cause::DepartedStake) { DEPARTED_STAKE } else { cause.name() }
 }
 
-pub fn encode(cause: Cause, detail: impl Display) -> String {
-    debug_assert!(TAGGED.contains(&cause));
-    format!("{}: {detail}", tag(cause))
+/// A text, and its cause if all members should be able to name it. It is displayed as the ledger stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reason {
+    cause: Option<Cause>,
+    detail: String,
 }
 
+impl Reason {
+    /// `cause` must be one of those that have a tag.
+    pub fn new(cause: Cause, detail: impl Display) -> Self {
+        debug_assert!(TAGGED.contains(&cause));
+        Self { cause: Some(cause), detail: detail.to_string() }
+    }
+
+    /// A reason without a cause, whatever its text begins with.
+    pub fn plain(detail: impl Display) -> Self {
+        Self { cause: None, detail: detail.to_string() }
+    }
+
+    #[must_use]
+    pub const fn cause(&self) -> Option<Cause> {
+        self.cause
+    }
+}
+
+impl Display for Reason {
+    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
+        self.cause.map_or(Ok(()), |cause| write!(f, "{}: ", tag(cause)))?;
+        f.write_str(&self.detail)
+    }
+}
+
+/// The cause of a stored reason.
 pub fn decode(text: &str) -> Option<Cause> {
     let (found, _) = text.strip_prefix(OLD_PREFIX).unwrap_or(text).split_once(':')?;
     TAGGED.into_iter().find(|cause| tag(*cause) == found)
@@ -48,6 +76,6 @@ mod tests {
         ] {
             assert_eq!(decode(text), cause, "{text}");
         }
-        assert_eq!(TAGGED.map(|cause| decode(&encode(cause, "why"))), TAGGED.map(Some));
+        assert_eq!(TAGGED.map(|cause| decode(&Reason::new(cause, "why").to_string())), TAGGED.map(Some));
     }
 }

@@ -39,14 +39,14 @@ pub struct Roster<'a> {
     quorums: &'a Quorums,
     pub seats: Vec<Seat<'a>>,
     /// Set if the seats' outages alone prevent a certificate.
-    pub outage: Option<Verdict>,
+    pub outage: Option<SharedDiagnosis>,
     has_own_seat: bool,
     needs_own_stake: bool,
 }
 
 /// A diagnosis that is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct SharedDiagnosis {
     pub fault: Fault,
     pub party: Party,
     pub nodes: Arc<[NodeId]>,
@@ -113,7 +113,7 @@ pub struct Case<'a> {
     pub is_invalid: bool,
 }
 
-impl Verdict {
+impl SharedDiagnosis {
     /// `nodes` are the members that have the fault.
     fn new(fault: Fault, own: NodeId, nodes: &[NodeId], is_confirmed: bool) -> Self {
         let party = match fault.cause.owner() {
@@ -193,14 +193,14 @@ impl<'a> Roster<'a> {
         !self.can_certify(|seat| seat.node.is_none_or(|node| !nodes.contains(&node)))
     }
 
-    fn departure(&self) -> Option<Verdict> {
+    fn departure(&self) -> Option<SharedDiagnosis> {
         if self.can_certify(|seat| seat.node.is_some()) {
             return None;
         }
         let absent = self.seats.iter().filter(|seat| seat.node.is_none());
         let names: Vec<_> = absent.clone().take(MAX_ACCOUNTS).map(|seat| seat.record.address.to_string()).collect();
         let detail = format!("operators that are not members: {}, including {}", absent.count(), names.join(", "));
-        Some(Verdict::plain(Cause::DepartedStake, &detail))
+        Some(SharedDiagnosis::plain(Cause::DepartedStake, &detail))
     }
 
     fn shortfall(&self, is_able: impl Fn(&Seat<'a>) -> bool) -> String {
@@ -210,7 +210,7 @@ impl<'a> Roster<'a> {
     }
 
     /// The main cause, if the members without a fault have too little stake.
-    fn blocking<'b>(&'b self, fault_of: impl Fn(&'b Seat<'a>) -> Option<&'b Fault>) -> Option<Verdict> {
+    fn blocking<'b>(&'b self, fault_of: impl Fn(&'b Seat<'a>) -> Option<&'b Fault>) -> Option<SharedDiagnosis> {
         let faults: BTreeMap<NodeId, &Fault> =
             self.seats.iter().filter_map(|seat| Some((seat.node?, fault_of(seat)?))).collect_tree();
         let is_able = |seat: &Seat<'_>| seat.node.is_some_and(|node| !faults.contains_key(&node));
@@ -225,7 +225,7 @@ impl<'a> Roster<'a> {
         };
         let Witnesses { fault, nodes } = groups.into_iter().min_by_key(rank)?;
         let is_confirmed = nodes.contains(&self.own) || nodes.len() > 1 || fault.cause == Cause::OperatorsDown;
-        let mut verdict = Verdict::new(fault.clone(), self.own, &nodes, is_confirmed);
+        let mut verdict = SharedDiagnosis::new(fault.clone(), self.own, &nodes, is_confirmed);
         if fault.detail.is_empty() {
             verdict.fault = Fault::new(fault.cause, &self.shortfall(is_able));
         }
@@ -238,15 +238,15 @@ impl<'a> Roster<'a> {
 
 impl Circumstances {
     /// What prevents every answer, if anything does.
-    pub fn outage(&self, roster: Option<&Roster<'_>>) -> Option<Verdict> {
+    pub fn outage(&self, roster: Option<&Roster<'_>>) -> Option<SharedDiagnosis> {
         self.no_leader().or_else(|| roster?.outage.clone()).or_else(|| self.nobody_pays())
     }
 
-    fn no_leader(&self) -> Option<Verdict> {
-        (!self.has_leader).then(|| Verdict::plain(Cause::NoLeader, ""))
+    fn no_leader(&self) -> Option<SharedDiagnosis> {
+        (!self.has_leader).then(|| SharedDiagnosis::plain(Cause::NoLeader, ""))
     }
 
-    fn nobody_pays(&self) -> Option<Verdict> {
+    fn nobody_pays(&self) -> Option<SharedDiagnosis> {
         let senders = self.senders.iter().filter(|_| self.nobody_can_pay);
         self.best_attested(None, senders.map(|(node, fault)| (*node, fault)))
     }
@@ -256,14 +256,14 @@ impl Circumstances {
         &self,
         roster: Option<&Roster<'_>>,
         faults: impl Iterator<Item = (NodeId, &'a Fault)>,
-    ) -> Option<Verdict> {
+    ) -> Option<SharedDiagnosis> {
         let rank = |group: &Witnesses<'_>| Reverse((group.nodes.contains(&self.own), group.nodes.len()));
         let Witnesses { fault, nodes } = by_cause(self.own, faults).into_iter().min_by_key(rank)?;
         // Each operator speaks for its own account.
         let is_confirmed = nodes.contains(&self.own)
             || (nodes.len() > 1
                 && (fault.cause.owner() == Owner::Operators || roster.is_some_and(|roster| roster.needs(&nodes))));
-        Some(Verdict::new(fault.clone(), self.own, &nodes, is_confirmed))
+        Some(SharedDiagnosis::new(fault.clone(), self.own, &nodes, is_confirmed))
     }
 }
 
@@ -282,19 +282,19 @@ pub fn can_certify<'a>(
 }
 
 /// Diagnoses one open question. Without reports of other members, it takes constant time.
-pub fn diagnose(circumstances: &Circumstances, case: &Case<'_>) -> Verdict {
+pub fn diagnose(circumstances: &Circumstances, case: &Case<'_>) -> SharedDiagnosis {
     let inquiry = Inquiry { circumstances, case };
     let cause = if case.pace == Pace::Fresh { None } else { inquiry.first_cause() };
     let cause = cause.map(|verdict| inquiry.declining(&verdict).unwrap_or(verdict));
     cause.unwrap_or_else(|| match (case.pace, case.stage) {
-        (Pace::Superseded, _) => Verdict::plain(Cause::Queued, "the active version will try it next"),
+        (Pace::Superseded, _) => SharedDiagnosis::plain(Cause::Queued, "the active version will try it next"),
         (_, Stage::Sent { .. }) | (Pace::Fresh | Pace::Running, Stage::Certified { .. }) => {
-            Verdict::plain(Cause::Confirming, "")
+            SharedDiagnosis::plain(Cause::Confirming, "")
         }
-        (Pace::Fresh | Pace::Running, _) => Verdict::plain(Cause::InProgress, ""),
+        (Pace::Fresh | Pace::Running, _) => SharedDiagnosis::plain(Cause::InProgress, ""),
         (Pace::Late | Pace::Waiting, _) => {
             let cause = reason::decode(case.reason).unwrap_or(Cause::Unknown);
-            Verdict { is_confirmed: false, ..Verdict::plain(cause, case.reason) }
+            SharedDiagnosis { is_confirmed: false, ..SharedDiagnosis::plain(cause, case.reason) }
         }
     })
 }
@@ -305,7 +305,7 @@ struct Inquiry<'a> {
 }
 
 impl<'a> Inquiry<'a> {
-    fn first_cause(&self) -> Option<Verdict> {
+    fn first_cause(&self) -> Option<SharedDiagnosis> {
         let Self { circumstances, case } = self;
         let needs_signatures = matches!(case.stage, Stage::Creation | Stage::Signing);
         let roster = case.roster.filter(|_| needs_signatures);
@@ -343,24 +343,24 @@ impl<'a> Inquiry<'a> {
     }
 
     /// Anybody can ask an invalid question. It is not stuck while it waits to be closed.
-    fn declining(&self, verdict: &Verdict) -> Option<Verdict> {
+    fn declining(&self, verdict: &SharedDiagnosis) -> Option<SharedDiagnosis> {
         let roster = self.case.roster.filter(|_| self.case.is_invalid && verdict.fault.cause == Cause::Rejected)?;
         let rejects = |seat: &Seat<'_>| {
             let fault = self.report_of(seat).and_then(|report| report.response.as_ref());
             fault.is_some_and(|fault| fault.cause == Cause::Rejected)
         };
         let detail = format!("the plugin declines it, so it will be closed: {}", verdict.fault.detail);
-        roster.can_certify(rejects).then(|| Verdict::plain(Cause::InProgress, &detail))
+        roster.can_certify(rejects).then(|| SharedDiagnosis::plain(Cause::InProgress, &detail))
     }
 
     /// No retry changes this, whatever the others do.
-    fn own_guard(&self) -> Option<Verdict> {
+    fn own_guard(&self) -> Option<SharedDiagnosis> {
         let own = self.circumstances.own;
         let remedy = Some(self.case.unlock?.into());
-        Some(Verdict { remedy, ..Verdict::new(self.case.own.response.clone()?, own, &[own], true) })
+        Some(SharedDiagnosis { remedy, ..SharedDiagnosis::new(self.case.own.response.clone()?, own, &[own], true) })
     }
 
-    fn too_few_responses(&self) -> Option<Verdict> {
+    fn too_few_responses(&self) -> Option<SharedDiagnosis> {
         let roster = self.case.roster.filter(|_| !self.case.others.is_empty())?;
         roster.blocking(|seat| match self.report_of(seat) {
             Some(report) if report.signed_ms.is_some() => report.response.as_ref(),
@@ -369,7 +369,7 @@ impl<'a> Inquiry<'a> {
     }
 
     /// Stands in for the others' reports, as long as nobody is known to have done better.
-    fn own_failure(&self) -> Option<Verdict> {
+    fn own_failure(&self) -> Option<SharedDiagnosis> {
         let Case { own: report, roster, others, pace, .. } = *self.case;
         let own = self.circumstances.own;
         let fault = report.response.as_ref().filter(|_| roster.is_none_or(|roster| roster.has_own_seat))?;
@@ -381,10 +381,10 @@ impl<'a> Inquiry<'a> {
         } else {
             is_repeatable || has_none_signed
         };
-        counts.then(|| Verdict::new(fault.clone(), own, &[own], is_repeatable && has_none_signed))
+        counts.then(|| SharedDiagnosis::new(fault.clone(), own, &[own], is_repeatable && has_none_signed))
     }
 
-    fn disagreement(&self) -> Option<Verdict> {
+    fn disagreement(&self) -> Option<SharedDiagnosis> {
         let roster = self.case.roster.filter(|_| !self.case.others.is_empty())?;
         let own = self.circumstances.own;
         let fingerprint = |seat: &Seat<'_>| self.report_of(seat)?.fingerprint;
@@ -404,7 +404,8 @@ impl<'a> Inquiry<'a> {
                 })
             };
             let detail = "enough stake has signed, but the aggregator has no certificate";
-            let inferred = || Verdict { is_confirmed: false, ..Verdict::plain(Cause::Disagreement, detail) };
+            let inferred =
+                || SharedDiagnosis { is_confirmed: false, ..SharedDiagnosis::plain(Cause::Disagreement, detail) };
             return roster.can_certify(has_delivered).then(inferred);
         };
         let deviating: Vec<NodeId> =
@@ -421,14 +422,14 @@ impl<'a> Inquiry<'a> {
             return None;
         }
         let fault = Fault::new(Cause::Disagreement, &format!("they have signed {} different responses", camps.len()));
-        let mut verdict = Verdict::new(fault, own, &deviating, deviating.len() > 1 || deviating.contains(&own));
+        let mut verdict = SharedDiagnosis::new(fault, own, &deviating, deviating.len() > 1 || deviating.contains(&own));
         if members.len() > deviating.len() || !roster.needs(&deviating) {
             verdict.party = operators(own, &deviating);
         }
         Some(verdict)
     }
 
-    fn failed_creation(&self) -> Option<Verdict> {
+    fn failed_creation(&self) -> Option<SharedDiagnosis> {
         let faults = self.reports().filter_map(|(node, report)| Some((node, report.creation.as_ref()?)));
         let faults = faults.filter(|(_, fault)| self.case.pace == Pace::Waiting && fault.cause != Cause::Unknown);
         let mut verdict = self.circumstances.best_attested(self.case.roster, faults)?;
@@ -447,7 +448,7 @@ impl<'a> Inquiry<'a> {
         relevant.map(|(node, fault)| (*node, fault))
     }
 
-    fn failed_submission(&self, aggregator: NodeId) -> Option<Verdict> {
+    fn failed_submission(&self, aggregator: NodeId) -> Option<SharedDiagnosis> {
         let faults = self.reports().filter_map(|(node, report)| Some((node, report.submission.as_ref()?)));
         let current = self.reports().find(|(node, _)| *node == aggregator);
         let current = current.and_then(|(_, report)| report.submission.as_ref()).map(|fault| fault.cause);

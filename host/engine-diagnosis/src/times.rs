@@ -36,7 +36,7 @@ pub struct TaskTimes {
 /// A step of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "kebab-case", const_into_str)]
-pub enum Step {
+pub enum TimedStep {
     /// From task creation to the last certificate.
     Answer,
     /// From the last certificate to the recorded transaction intent.
@@ -45,7 +45,7 @@ pub enum Step {
     Confirm,
 }
 
-impl Step {
+impl TimedStep {
     pub const ALL: [Self; 3] = [Self::Answer, Self::Send, Self::Confirm];
 
     /// The step's name in metrics.
@@ -168,7 +168,7 @@ impl Times {
         self.0.lock().activated_at.map(|at| millis(now.saturating_sub(at)))
     }
 
-    /// One histogram for each of [`Step::ALL`].
+    /// One histogram for each of [`TimedStep::ALL`].
     pub fn steps(&self) -> [Histogram; 3] {
         self.0.lock().steps
     }

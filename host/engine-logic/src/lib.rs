@@ -3,13 +3,23 @@
 //! # Layout
 //! - this file: [`Callbacks`], and the optional parts of an AVS's logic.
 //! - [`signer`]: how a callback requests a signature.
-//! - [`versions`]: the loaded versions, and the store that provides others.
+//! - [`versions`]: the store that provides other versions.
 //! - [`observed`]: signed observations and their validation.
-//! - `shared_map`: the steps of the shared map, and its files. [`state`] exports them.
-//! - `triggers`: the logic's events and schedules, and its plans for them. `numbering`: the task indexes that it may use.
-//! - `long_calls`: runs the calls that may take minutes.
+//! - [`payloads`]: shows requests and responses in their declared types.
+//! - [`shared_map`]: the steps of the shared map, and its files. [`state`] exports them.
+//! - [`triggers`]: the logic's events and schedules, and its plans for them. [`numbering`]: the task indexes that it may use.
+//! - [`long_calls`]: runs the calls that may take minutes.
 //! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, `memo` saves repeated calls, and `schema`
 //!   compares its types with the contract's. These need the feature `wasm`.
+//!
+//! # Guarantees
+//! - This crate holds no key. A callback gets a signature only from the [`signer`] that its caller passes in.
+//! - It cannot read the ledger, so the signing authority can rely on it. A callback gets its arguments, and what it reads from this
+//!   node's own endpoints.
+//!
+//! # Not here
+//! The sandbox and its limits (`eigenshift-plugin`); which versions may run (`eigenshift-engine-authority`); fetching and activating
+//! them (`eigenshift-engine`).
 
 pub mod long_calls;
 #[cfg(feature = "wasm")]

@@ -151,7 +151,7 @@ pub enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct CallProgress {
     pub stage: Stage,
     /// How often the call has failed after more than [`DEFAULT_CALL_TIME`].
     pub slow_failures: u32,
@@ -430,7 +430,7 @@ impl LongCalls {
         start_queued(&mut calls, &self.durations, now);
     }
 
-    pub fn progress(&self, key: &CallKey) -> Option<Progress> {
+    pub fn progress(&self, key: &CallKey) -> Option<CallProgress> {
         let calls = self.calls.lock();
         let call = calls.get(key).filter(|call| call.demand != Demand::Gone)?;
         let holds_bundle = match call.stage {
@@ -438,7 +438,7 @@ impl LongCalls {
             Stage::Succeeded => self.now() < call.since + HOLD_TIMEOUT,
             Stage::Queued | Stage::Failed => false,
         };
-        Some(Progress { stage: call.stage, slow_failures: call.slow_failures, holds_bundle })
+        Some(CallProgress { stage: call.stage, slow_failures: call.slow_failures, holds_bundle })
     }
 
     /// Whether the task's call is queued or running.

@@ -9,9 +9,9 @@ use super::{Callbacks, Numbering, catch_panic};
 /// Why a plugin must not return an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
-    #[error("index-taken: the plugin returned index {0}, but `numbering` is \"cluster\": return no index")]
+    #[error("the plugin returned index {0}, but `numbering` is \"cluster\": return no index")]
     Unexpected(TaskIndex),
-    #[error("index-taken: the plugin returned index {index}: return one from `first-index` ({first}) to 2^31 - 1")]
+    #[error("the plugin returned index {index}: return one from `first-index` ({first}) to 2^31 - 1")]
     OutOfRange { index: TaskIndex, first: TaskIndex },
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Moment {
 impl Moment {
     /// Whether both `blocks` and `time` have passed since `earlier`. Blocks alone say little if they come every 250 ms,
     /// and time alone says little if the chain has halted.
-    pub fn is_past(self, earlier: Self, blocks: u64, time: Duration) -> bool {
+    pub(crate) fn is_past(self, earlier: Self, blocks: u64, time: Duration) -> bool {
         self.block.saturating_sub(earlier.block) >= blocks && self.time.saturating_sub(earlier.time) >= time
     }
 }
@@ -86,7 +86,8 @@ pub(crate) struct Lease<'a> {
 
 impl Drop for Lease<'_> {
     fn drop(&mut self) {
-        self.account.nonces().leased.remove(&self.nonce);
+        let was_leased = self.account.nonces().leased.remove(&self.nonce);
+        debug_assert!(was_leased, "nonce {} had two leases", self.nonce);
     }
 }
 

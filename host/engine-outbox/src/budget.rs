@@ -38,7 +38,7 @@ impl TransactionBudgets {
     }
 
     /// Whether this operator sends no new transaction for the task's question now.
-    pub fn is_spent(&self, task: &Task, now: Duration) -> bool {
+    pub(crate) fn is_spent(&self, task: &Task, now: Duration) -> bool {
         self.0.get(&key(task)).is_some_and(|Wasted { count, at, .. }| {
             let excess = count.checked_sub(MAX_WASTED).map(|excess| u32::try_from(excess).unwrap_or(u32::MAX));
             excess.is_some_and(|excess| now < at + BACKOFF.delay(excess))

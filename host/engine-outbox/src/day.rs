@@ -53,7 +53,7 @@ impl Day {
         self.ends_at.get_or_insert(now + Duration::from_millis(DAY_MS - unix_ms % DAY_MS));
     }
 
-    pub fn add_receipt(&mut self, outcome: &Outcome, value: U256) {
+    pub(crate) fn add_receipt(&mut self, outcome: &Outcome, value: U256) {
         add(&mut self.paid, outcome.fee.saturating_sub(outcome.received).saturating_add(value));
         self.margin.receipts = self.margin.receipts.saturating_add(1);
         add(&mut self.margin.fees, outcome.fee);
@@ -64,7 +64,7 @@ impl Day {
     }
 
     /// Says what a transaction has cost, what has come back, and why the two differ. `None` before the first receipt.
-    pub fn describe_margin(&self) -> Option<String> {
+    pub(crate) fn describe_margin(&self) -> Option<String> {
         let Margin { receipts, fees, refunds, losses } = &self.margin;
         let mean = |sum: &Amount| Some(Amount(sum.0.checked_div(U256::from(*receipts))?).rounded());
         let mut parts =

@@ -7,12 +7,21 @@
 //! it sends replacements for the transactions that have an intent.
 //!
 //! # Layout
-//! - this file: the steps above.
+//! - this file: the steps above. [`Setup`] and [`Intents`]: all that they need from the rest of the node.
 //! - `account`: the nonces of an account, shared by all AVSs that send from it.
 //! - `policy`: decides which transactions to reprice, rebroadcast or cancel. [`manager`]: does so at each block.
 //! - `records`: the calls that this process has signed.
 //! - `funds`, `shortage`: whether this node can pay.
 //! - [`spending`], `day`: the operator's daily spending limit. `budget`: the limit for one question.
+//!
+//! # Guarantees
+//! - An intent is recorded before its transaction is broadcast. The only exception is an empty transaction that fills a nonce gap.
+//! - A plugin's contract call is signed only if both the manifest and the operator allow it, and is sent only if its cost is within the
+//!   operator's limits.
+//! - AVSs that share an [`Account`] never take the same nonce for two calls.
+//!
+//! # Not here
+//! Whether and when to send a call (`eigenshift-engine`); the encoding of transactions, and fee estimates (`eigenshift-chain`).
 
 mod account;
 mod budget;
@@ -214,6 +223,7 @@ impl Outbox {
         };
         let signed = self.admit(&call, prepared).await?;
         let nonce = signed.nonce;
+        debug_assert_eq!(Some(nonce), lease.as_ref().map(|lease| lease.nonce).or(replaced.map(|old| old.nonce)));
         Span::current().record("nonce", nonce);
         Span::current().record("tx", field::display(signed.hash));
         let record = Arc::new(TxRecord { call, signed, replacements, is_unsent: false.into() });

@@ -132,6 +132,10 @@ impl Outbox {
             recorded,
         };
         let decision = Arc::new(decide(&mut self.account.nonces(), &sender, seen, previous.as_deref()));
+        debug_assert!(
+            decision.actions.iter().all(|(nonce, ..)| *nonce >= seen.mined),
+            "a used nonce gets a transaction"
+        );
         self.funds.record_decision(Arc::clone(&decision));
         Ok(decision)
     }

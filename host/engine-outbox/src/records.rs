@@ -51,7 +51,7 @@ impl ReplacedTx {
     }
 
     /// Number of fee bumps for the new transaction.
-    pub const fn bump(self) -> u32 {
+    pub(crate) const fn bump(self) -> u32 {
         self.replacements.saturating_add(1)
     }
 }

@@ -58,7 +58,7 @@ impl RecentCalls {
 
     /// Whether a refused transaction is unusually expensive, and the node can still pay for the usual ones. A node that
     /// has sent nothing cannot tell, and gives up its turn if `has_substitute`.
-    pub fn is_outlier(&self, refused: Demand, available: U256, price: GasPrice, has_substitute: bool) -> bool {
+    pub(crate) fn is_outlier(&self, refused: Demand, available: U256, price: GasPrice, has_substitute: bool) -> bool {
         // The minimum, so that whoever asks expensive questions cannot raise it.
         let cheapest = self.0.iter().map(|demand| demand.cost(price)).min();
         let usual = Demand { gas: USUAL_GAS, ..Demand::default() }.cost(price).max(cheapest.unwrap_or_default());

@@ -201,6 +201,7 @@ impl DailySpending {
         if cost.0 > self.budget(limit, Some(transaction.nonce)) {
             return Err(PaymentError::DayLimit { spent: self.spent(), next: cost, limit });
         }
+        let before = self.spent();
         let open = self.open.entry(transaction.nonce).or_default();
         open.cost = open.cost.max(cost);
         open.value = open.value.max(Amount(transaction.value));
@@ -214,6 +215,7 @@ impl DailySpending {
             open.txs.remove(1);
         }
         self.write_off(MAX_OPEN);
+        debug_assert!(self.spent() <= limit.max(before), "a transaction exceeds the daily limit");
         Ok(())
     }
 
@@ -302,7 +304,7 @@ impl Spending {
     }
 
     /// Whether a nonce below `mined` is not settled yet.
-    pub fn awaits_receipts(&self, mined: u64) -> bool {
+    pub(crate) fn awaits_receipts(&self, mined: u64) -> bool {
         self.today().open.range(..mined).next().is_some()
     }
 

@@ -1,7 +1,7 @@
 //! Reads the events of a step, and their timestamps.
 
 use eigenshift_chain::{Chain, Error};
-use eigenshift_engine_reads::event_log::Pager;
+use eigenshift_engine_reads::event_log::FeedPager;
 use eigenshift_engine_reads::feed::Feed;
 use eigenshift_state::{Options, Page, Settings, Step};
 use eigenshift_types::BlockRef;
@@ -14,7 +14,7 @@ const CONCURRENT_HEADERS: usize = 8;
 #[derive(Default)]
 pub(super) struct Reading {
     options: Options,
-    pager: Pager,
+    pager: FeedPager,
     page: Option<((Step, BlockRef), Page)>,
 }
 

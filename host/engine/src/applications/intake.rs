@@ -95,10 +95,10 @@ impl Intake {
             return Err(TriggerError::NotLeader);
         }
         if key_of(&id).is_none() {
-            return Err(TriggerError::Invalid("the idempotency key is not that of an application"));
+            return Err(TriggerError::invalid("the idempotency key is not that of an application"));
         }
         if ctx.authority.is_events_only() {
-            return Err(TriggerError::Invalid(
+            return Err(TriggerError::invalid(
                 "the leader has `events-only` set, so only contract events create tasks",
             ));
         }

@@ -1,7 +1,6 @@
 //! Tells the chain how soon this AVS needs new blocks, so that an idle node polls less often.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Demand;

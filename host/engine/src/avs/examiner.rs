@@ -11,7 +11,7 @@ use eigenshift_engine_authority::refusal::Blocker;
 use eigenshift_engine_diagnosis::answers::Answer;
 use eigenshift_engine_diagnosis::causes::{Cause, DiagnosisGroup, Party};
 use eigenshift_engine_diagnosis::findings::{Fault, NodeReport, Report};
-use eigenshift_engine_diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
+use eigenshift_engine_diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, SharedDiagnosis, Stage, diagnose};
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::queue::{QuestionId, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId, majority};
@@ -49,7 +49,7 @@ pub(super) struct Round {
     nodes: BTreeMap<NodeId, NodeReport>,
     pub questions: BTreeMap<TriggerId, BTreeMap<NodeId, Report>>,
     /// What the reports showed, by the ledger's reason. It stands in for the questions that did not fit into the round.
-    precedents: BTreeMap<String, Verdict>,
+    precedents: BTreeMap<String, SharedDiagnosis>,
 }
 
 /// A question, slot or request that the ledger lists as unanswered.
@@ -245,7 +245,7 @@ impl<'a> Examiner<'a> {
     }
 
     /// What would hold up any new question.
-    pub fn outage(&mut self) -> Option<Verdict> {
+    pub fn outage(&mut self) -> Option<SharedDiagnosis> {
         let terms = self.prepare_roster(None);
         self.circumstances.outage(terms.and_then(|terms| self.rosters.get(&terms)))
     }
@@ -259,7 +259,7 @@ impl<'a> Examiner<'a> {
         let bundle = open.task.map_or(self.state.bundle, |task| task.spec.bundle_digest);
         let mut report = ctx.diagnosis.findings.report(&open.trigger, bundle, ctx.now());
         if let Some(task) = open.task.filter(|task| task.is_live() && open.stage() == Stage::Signing)
-            && let Answer::Signed { refused: Some(why), .. } = self.avs.answers.get(task.spec.index)
+            && let Answer::Signed { refused: Some(why), .. } = ctx.diagnosis.answers.get(task.spec.index)
         {
             report.response = Some(Fault::new(Cause::Undelivered, &why));
         }
@@ -304,7 +304,7 @@ impl<'a> Examiner<'a> {
         }
     }
 
-    pub fn verdict(&mut self, open: &Open<'a>) -> Verdict {
+    pub fn verdict(&mut self, open: &Open<'a>) -> SharedDiagnosis {
         let terms = self.prepare_roster(open.task);
         let unlock = self.blocker(open).map(|blocker| blocker.remedy(self.state.bundle));
         let nobody = BTreeMap::new();
@@ -329,7 +329,13 @@ impl<'a> Examiner<'a> {
 pub(super) struct Groups(BTreeMap<(Cause, Party), DiagnosisGroup>);
 
 impl Groups {
-    pub fn add(&mut self, verdict: &Verdict, count: usize, age_seconds: u64, name: impl FnOnce() -> Option<String>) {
+    pub fn add(
+        &mut self,
+        verdict: &SharedDiagnosis,
+        count: usize,
+        age_seconds: u64,
+        name: impl FnOnce() -> Option<String>,
+    ) {
         let new = || DiagnosisGroup { diagnosis: verdict.describe(), count: 0, oldest: name(), oldest_age_seconds: 0 };
         let group = self.0.entry((verdict.fault.cause, verdict.party)).or_insert_with(new);
         group.count += count;
@@ -442,13 +448,13 @@ impl AvsHandle {
         *self.round.lock() = round;
     }
 
-    fn precedents(&self, local: &LocalState) -> BTreeMap<String, Verdict> {
+    fn precedents(&self, local: &LocalState) -> BTreeMap<String, SharedDiagnosis> {
         self.read(|state| {
             let mut examiner = Examiner::new(self, state, local);
             let mut asked = Open::all(state, self.ctx.service.chain_id);
             asked.retain(|open| local.round.questions.contains_key(&open.trigger));
             let precedents = asked.iter().filter_map(|open| {
-                let verdict = Verdict { is_confirmed: false, ..examiner.verdict(open) };
+                let verdict = SharedDiagnosis { is_confirmed: false, ..examiner.verdict(open) };
                 (verdict.party == Party::Team).then_some((open.waiting?.reason.clone(), verdict))
             });
             precedents.collect_tree()

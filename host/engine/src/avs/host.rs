@@ -48,17 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn avss_that_send_from_one_account_on_one_chain_never_take_the_same_nonce() {
+    fn avss_that_send_from_one_account_on_one_chain_share_its_nonces() {
         let host = HostServices::new(&Env::simulated(&World::default(), 1));
         let account = Address::repeat_byte(1);
         let other = Address::repeat_byte(2);
-        let recorded = [].into();
         let first = host.account(1, account);
-        let lease = first.lease(5, &recorded);
-        let next = |chain_id, address| host.account(chain_id, address).lease(5, &recorded).nonce;
-        assert_eq!([next(1, account), next(1, other), next(2, account)], [6, 5, 5]);
-        std::mem::forget(lease);
-        drop(first);
-        assert_eq!(next(1, account), 5, "an account that no AVS uses is forgotten");
+        let is_shared = |chain_id, address| Arc::ptr_eq(&first, &host.account(chain_id, address));
+        assert_eq!([is_shared(1, account), is_shared(1, other), is_shared(2, account)], [true, false, false]);
+        assert_eq!(Arc::strong_count(&first), 1, "an account that no AVS uses is forgotten");
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::registry::MAX_OPERATORS;
-use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_env::Env;
 use eigenshift_env::cache::Cache;
 use eigenshift_types::{Address, B256, OperatorSet, keccak256};

@@ -75,7 +75,7 @@ impl AvsHandle {
             return Err(TriggerError::NotLeader);
         }
         let proposed = self.ctx.ledger.propose(&Command::Rotate).await;
-        proposed.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
+        proposed.map(drop).map_err(TriggerError::not_now)
     }
 
     /// Rate-limits a member's rotation requests, because no task starts during a leadership transfer. A request over the limit is rejected
@@ -256,7 +256,7 @@ impl AvsHandle {
     /// copy them.
     pub(super) fn own_response_record(&self, task: TaskIndex) -> Answer {
         let has_ended = self.read(|state| state.tasks.get(&task).is_some_and(|task| !task.is_live()));
-        match self.answers.get(task) {
+        match self.ctx.diagnosis.answers.get(task) {
             Answer::Signed { refused, .. } if !has_ended => Answer::Signed { responses: Vec::new(), refused },
             record => record,
         }

@@ -10,7 +10,7 @@ use eigenshift_engine_reads::reorgs;
 use super::old_ledger::WorkerGate;
 use super::open::VERSIONS_FILE;
 use super::urls::{self, NewUrls};
-use super::{AvsHandle, AvsOptions, demand, reversion, tables};
+use super::{AvsHandle, AvsOptions, demand, restored_copy, tables};
 use crate::applications::intake::Intake;
 use crate::bundles::{activate, disagreements, shadow};
 use crate::health::{impeach, inbound, judge, reach};
@@ -114,10 +114,10 @@ impl<'a> Loops<'a> {
         let new = NewUrls { urls: urls.clone(), statement: statement.clone(), wallet: wallet.clone() };
         let parts = (ctx.clone(), health.clone(), host.http.clone(), new);
         ctx.spawn_supervised(parts, |(ctx, health, http, new)| async move {
-            reversion::until_no_copy_is_seen(&ctx).await;
+            restored_copy::until_no_copy_is_seen(&ctx).await;
             urls::publish(ctx, health, http, new).await;
         });
-        ctx.spawn_supervised(ctx.clone(), reversion::run);
+        ctx.spawn_supervised(ctx.clone(), restored_copy::run);
         ctx.spawn_supervised(ballot.clone(), Ballot::run);
         ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.watch_delegations().await });
         ctx.spawn_supervised(ctx.clone(), terms::follow_ledger);

@@ -18,7 +18,7 @@
 //! - `demand`: whether the AVS is idle, so that its chain may be polled less often.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority. [`captured`]: from a ledger that may be forged.
-//! - `reversion`: the recovery from an old copy of the data directory.
+//! - `restored_copy`: the recovery from an old copy of the data directory.
 //! - `retire`: graceful shutdown.
 
 mod applications;
@@ -37,8 +37,8 @@ mod open;
 mod options;
 pub mod questions;
 mod request_errors;
+mod restored_copy;
 mod retire;
-mod reversion;
 mod serve;
 mod source_chains;
 mod start;
@@ -58,7 +58,6 @@ use std::time::Duration;
 use eigenshift_aggregation::Evidence;
 use eigenshift_consensus::Group;
 use eigenshift_engine_authority::control::OperatorControl;
-use eigenshift_engine_diagnosis::answers::Answers;
 use eigenshift_engine_diagnosis::times::Times;
 use eigenshift_engine_outbox::Funds;
 use eigenshift_ledger::command::{Intent, Publication};
@@ -108,7 +107,6 @@ pub struct AvsHandle {
     health: Arc<Health>,
     funds: Arc<Funds>,
     evidence: Arc<EvidenceStore>,
-    answers: Arc<Answers>,
     times: Arc<Times>,
     filters: Arc<view::ShownFilters>,
     /// The members' latest reports about the questions that are held up.
@@ -130,7 +128,7 @@ pub struct AvsHandle {
 }
 
 eigenshift_env::thread_safe!(
-    AvsHandle: ctx, operator, filters, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence, answers,
+    AvsHandle: ctx, operator, filters, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence,
     times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map,
 );
 

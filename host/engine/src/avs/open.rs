@@ -99,7 +99,7 @@ pub(super) async fn open(env: &Env, options: &AvsOptions) -> Result<Opened, Star
         chain: Arc::clone(chain),
         reads,
         authority,
-        diagnosis: Reporter::default(),
+        diagnosis: Reporter::new(Arc::clone(&env.clock)),
         long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         slow: SlowWork::default(),
         trial: Trial::default(),

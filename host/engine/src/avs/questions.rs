@@ -8,7 +8,7 @@ use std::str::FromStr;
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::findings::{one_line, printable};
 use eigenshift_engine_diagnosis::headline::{Situation, headline};
-use eigenshift_engine_diagnosis::rules::Verdict;
+use eigenshift_engine_diagnosis::rules::SharedDiagnosis;
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::{Command, State, TriggerId, majority};
@@ -101,7 +101,7 @@ fn trigger_name(trigger: &TriggerId) -> String {
     }
 }
 
-fn reason_of(verdict: &Verdict) -> String {
+fn reason_of(verdict: &SharedDiagnosis) -> String {
     let detail = &verdict.fault.detail;
     short_reason(if detail.is_empty() { verdict.fault.cause.title() } else { detail })
 }
@@ -116,7 +116,7 @@ struct Survey {
 }
 
 impl Survey {
-    fn add(&mut self, avs: &AvsHandle, open: &Open<'_>, verdict: &Verdict, age_seconds: u64, limit: usize) {
+    fn add(&mut self, avs: &AvsHandle, open: &Open<'_>, verdict: &SharedDiagnosis, age_seconds: u64, limit: usize) {
         self.total += usize::from(open.id.is_some());
         match open.id {
             Some(id) if self.open.len() < limit => self.open.push(QuestionStatus {
@@ -207,7 +207,7 @@ impl AvsHandle {
                 } else {
                     "it waits on chain for task capacity"
                 };
-                let verdict = outage.clone().unwrap_or_else(|| Verdict::plain(Cause::Queued, why));
+                let verdict = outage.clone().unwrap_or_else(|| SharedDiagnosis::plain(Cause::Queued, why));
                 groups.add(&verdict, backlog, now.saturating_sub(asked_at), || None);
                 (now.saturating_sub(asked_at), reason_of(&verdict))
             });

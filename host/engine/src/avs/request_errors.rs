@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_types::logic::CallError;
 use strum::VariantArray;
 
@@ -18,8 +19,8 @@ fn trigger_errors() -> impl Iterator<Item = TriggerError> {
         TriggerError::NotLeader,
         TriggerError::Observing,
         TriggerError::NoRoom(Duration::ZERO),
-        TriggerError::NoOperators(String::new()),
-        TriggerError::Invalid(""),
+        TriggerError::NoOperators(Reason::default()),
+        TriggerError::invalid(""),
         TriggerError::Reverted(String::new()),
     ];
     let plugin = [
@@ -76,9 +77,9 @@ mod tests {
     #[test]
     fn forwarding_keeps_the_code_and_the_retryability() {
         let with_shared_codes = [
-            TriggerError::NotNow(String::new()),
+            TriggerError::NotNow(Reason::default()),
             TriggerError::Chain(String::new()),
-            TriggerError::NotObserved(String::new()),
+            TriggerError::NotObserved(Reason::default()),
             TriggerError::Plugin(CallError::InvalidTask(String::new())),
         ];
         for error in trigger_errors().chain(with_shared_codes) {

@@ -28,7 +28,6 @@ use crate::settings::Ballot;
 use crate::shared_map::MapKeeper;
 use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
-use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::create::planned::PlanSender;
 use crate::tasks::observe::service::ObservationService;
@@ -53,6 +52,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let Opened { ctx, operator, own_drafts, evidence, result_store } = open(env, &options).await?;
     let outbox = open_outbox(&ctx, &options).await;
     let health = Arc::new(Health::new(ctx.clone(), options.host.peer_heads.clone()));
+    ctx.diagnosis.subscribe(Arc::<Health>::downgrade(&health));
     let ballot =
         Ballot::open(ctx.clone(), operator.clone(), options.file(env, "settings.json"), options.settings_pause).await;
     let aggregation_options = eigenshift_aggregation::Options {
@@ -76,7 +76,6 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bundles: Arc::new(Bundles::new(ctx.clone(), options.bundles.clone(), options.callbacks.bundle_digest())),
         funds: outbox.funds.clone(),
         evidence,
-        answers: Arc::default(),
         times: Arc::default(),
         filters: Arc::default(),
         round: Arc::default(),
@@ -126,8 +125,6 @@ fn responder(handle: &AvsHandle, options: &AvsOptions, origins: Arc<OriginChecke
         ctx: ctx.clone(),
         collector: handle.collector.clone(),
         http: options.host.http.clone(),
-        health: handle.health.clone(),
-        answers: handle.answers.clone(),
         groups: Coalescer::new(ctx.env.clone()),
     };
     let queue = handle.queue.clone();
@@ -136,7 +133,6 @@ fn responder(handle: &AvsHandle, options: &AvsOptions, origins: Arc<OriginChecke
         courier,
         bundles: handle.bundles.clone(),
         observing: handle.observing.clone(),
-        answers: handle.answers.clone(),
         origins,
         audit,
         repeats: Repeats::default(),
@@ -146,7 +142,6 @@ fn responder(handle: &AvsHandle, options: &AvsOptions, origins: Arc<OriginChecke
 
 fn runner(handle: &AvsHandle, responder: Responder, outbox: Arc<Outbox>, events: Events) -> Runner {
     let ctx = &handle.ctx;
-    let new_certificates = Arc::new(NewCertificates::default());
     let backlog = handle.backlog.clone();
     Runner {
         ctx: ctx.clone(),
@@ -155,15 +150,12 @@ fn runner(handle: &AvsHandle, responder: Responder, outbox: Arc<Outbox>, events:
             ctx: ctx.clone(),
             collector: handle.collector.clone(),
             events: events.into(),
-            new_certificates: new_certificates.clone(),
             evidence: handle.evidence.clone(),
         }),
         submitter: Arc::new(Submitter {
             ctx: ctx.clone(),
             outbox: outbox.clone(),
             batcher: handle.batcher.clone(),
-            new_certificates,
-            answers: handle.answers.clone(),
             contest: tokio::sync::Mutex::default(),
         }),
         plan_sender: Arc::new(PlanSender { ctx: ctx.clone(), outbox }),

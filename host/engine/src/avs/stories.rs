@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_diagnosis::answers::Answer;
 use eigenshift_engine_diagnosis::causes::Cause;
 use eigenshift_engine_diagnosis::findings::{EndedAttempt, Report, one_line, printable};
-use eigenshift_engine_diagnosis::history::Sample;
-use eigenshift_engine_diagnosis::rules::{Seat, Verdict};
+use eigenshift_engine_diagnosis::rules::{Seat, SharedDiagnosis};
 use eigenshift_engine_logic::payloads::{SEARCHED_BYTES, mentions, shortened};
-use eigenshift_ledger::queue::{Closing, QuestionId};
+use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::{B256, CollectTree, NodeId, Outcome, TaskIndex};
 use futures::future::{OptionFuture, join};
@@ -142,7 +142,7 @@ impl<'a> Entry<'a> {
     }
 
     /// `text` is in lower case.
-    fn contains(&self, text: &str, verdict: Option<&Verdict>, version: Option<&str>) -> bool {
+    fn contains(&self, text: &str, verdict: Option<&SharedDiagnosis>, version: Option<&str>) -> bool {
         let hashes = || self.question.id.map(|id| id.tx).into_iter().chain(self.answer_tx());
         let has = |field: &str| field.to_lowercase().contains(text);
         if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') {
@@ -150,7 +150,7 @@ impl<'a> Entry<'a> {
             return is_task || self.question.id.is_some_and(|id| id.to_string().starts_with(text));
         }
         (text.starts_with("0x") && hashes().any(|hash| hash.to_string().starts_with(text)))
-            || verdict.is_some_and(|Verdict { fault, .. }| {
+            || verdict.is_some_and(|SharedDiagnosis { fault, .. }| {
                 has(fault.cause.name()) || has(fault.cause.title()) || has(&fault.detail)
             })
             || version.is_some_and(has)
@@ -168,7 +168,7 @@ struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    fn verdict(&mut self, entry: &Entry<'a>) -> Option<Verdict> {
+    fn verdict(&mut self, entry: &Entry<'a>) -> Option<SharedDiagnosis> {
         (entry.state == QuestionState::Open).then(|| self.examiner.verdict(&entry.question))
     }
 
@@ -287,7 +287,7 @@ impl AvsHandle {
             Some(Task { spec, .. }) => {
                 self.ctx.versions().types(spec.bundle_digest).request(&self.ctx.task(spec).request, limit)
             }
-            None => self.ctx.diagnosis.findings.requests.lock().peek(trigger).map(|text| shortened(text, limit)),
+            None => self.ctx.diagnosis.findings.request(trigger).map(|text| shortened(&text, limit)),
         }
     }
 
@@ -431,8 +431,7 @@ impl AvsHandle {
     #[must_use]
     pub fn history(&self, range: Range) -> History {
         // Without a leader, the backlog grows although the ledger does not change.
-        let sample = Sample { backlog: self.read(|state| self.backlog.open(state)), ..Sample::default() };
-        self.ctx.diagnosis.history.record(self.ctx.env.clock.unix_ms(), &sample);
+        self.ctx.report(Event::Counted { open: self.read(|state| self.backlog.open(state)), activated: None });
         let versions = self.ctx.versions().names();
         self.ctx.diagnosis.history.history(range, self.ctx.env.clock.unix_ms(), |bundle| versions.get(&bundle).cloned())
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eigenshift_engine_logic::triggers::{Period, plan_event};
 use eigenshift_engine_logic::{Callbacks, Numbering, Schedule};
-use eigenshift_engine_reads::event_log::{MergedPager, Pager};
+use eigenshift_engine_reads::event_log::{FeedPager, MergedPager};
 use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Closing, Intake, Mark, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
@@ -25,7 +25,7 @@ use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
-use crate::tasks::sources::slots::Progress;
+use crate::tasks::sources::slots::SlotClock;
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;
@@ -307,7 +307,7 @@ impl AvsHandle {
         let ctx = &self.ctx;
         let Some(floor) = self.read(|state| rescan_floor(state, &plan.queue)) else { return Ok(true) };
         let schedules = logic.source().map(|source| source.schedules()).unwrap_or_default();
-        let ready_block = Progress::read(ctx, &schedules, None).await.ready_block;
+        let ready_block = SlotClock::read(ctx, &schedules, None).await.ready_block;
         let ready_block = ready_block.unwrap_or(plan.start_block.saturating_sub(1));
         let first = first_without_repeated_slot(&schedules, ready_block, plan.start_block);
         let floor = skip_overdue(ctx, floor.max(Position::start_of(first)), 0).await?;
@@ -402,7 +402,7 @@ impl AvsHandle {
         for feed in feeds(ctx).await?.iter().filter(|feed| !feed.is_empty()) {
             // A source chain that is down must not prevent the recovery. The successor reads its events from the cursor on.
             let Ok(Some(to)) = feed.readable(&*ctx.chain, to).await else { continue };
-            let mut pager = Pager::default();
+            let mut pager = FeedPager::default();
             let mut from = queue.cursor.unwrap_or_default();
             while from.block <= to {
                 let page = match pager.read_retained(&*ctx.chain, feed, from, to).await {

@@ -3,15 +3,14 @@
 //! An unlock is local, durable and audited. Once enough operators have run it, two certificates may exist for one
 //! question, and only the contract's refusal of a second answer protects its users.
 
+use eigenshift_engine_authority::guard::locks::{Permit, Question, Stored};
+use eigenshift_engine_authority::guard::{Guard, GuardError};
+use eigenshift_engine_authority::refusal::Blocker;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::Signable;
 
 use crate::context::claims::{guarded_question, scope_of};
-use eigenshift_engine_authority::guard::locks::{Permit, Question, Stored};
-use eigenshift_engine_authority::guard::{Guard, GuardError};
-use eigenshift_engine_authority::refusal::Blocker;
-use eigenshift_engine_reads::operator_sets::Scope;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use eigenshift_types::{B256, Bytes, SignedResponse, TaskIndex, TaskSpec};

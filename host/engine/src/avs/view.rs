@@ -15,7 +15,7 @@ use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
 use futures::future::{join_all, join3};
 use tracing::Instrument;
 
-use super::{AvsHandle, reversion};
+use super::{AvsHandle, restored_copy};
 use crate::context::claims::terms_of;
 use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
@@ -42,7 +42,7 @@ fn without_unverified(status: TaskStatus, verdict: Result<(), ResultError>) -> T
 pub(super) type ShownFilters = Cache<B256, (Duration, Option<Vec<EventFilter>>), 16>;
 
 impl AvsHandle {
-    /// Task latencies: one histogram for each of [`Step::ALL`](eigenshift_engine_diagnosis::times::Step::ALL).
+    /// Task latencies: one histogram for each of [`Step::ALL`](eigenshift_engine_diagnosis::times::TimedStep::ALL).
     #[must_use]
     pub fn steps(&self) -> [Histogram; 3] {
         self.times.steps()
@@ -63,7 +63,7 @@ impl AvsHandle {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
         // The other checks would blame the network.
-        if let Some(why) = reversion::problem(&self.ctx) {
+        if let Some(why) = restored_copy::problem(&self.ctx) {
             return vec![why];
         }
         let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey_sample());
@@ -97,7 +97,7 @@ impl AvsHandle {
             .chain(self.tally().iter().flat_map(TallyStatus::warnings))
             .chain(channel)
             .chain(revoked)
-            .chain(reversion::warning(&self.ctx))
+            .chain(restored_copy::warning(&self.ctx))
             .chain(terms::status(&self.ctx).warnings)
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
@@ -119,7 +119,7 @@ impl AvsHandle {
 
     #[must_use]
     pub fn counters(&self) -> &Counters {
-        &self.ctx.counters()
+        self.ctx.counters()
     }
 
     /// Resources that all versions of the AVS's plugin have used on this node. None for native logic.

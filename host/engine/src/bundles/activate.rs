@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_logic::versions::{BundleStore, LoadFailure};
-use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::apply::bundles as rules;
 use eigenshift_ledger::command::Shadow;
@@ -21,7 +20,7 @@ use super::attendance::down_members;
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::rollback::RollbackView;
-use super::shadow::{Shadows, Verdict};
+use super::shadow::{ShadowVerdict, Shadows};
 use super::sources::{add_readings, check_former_lags, obstacle};
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
@@ -52,7 +51,7 @@ struct LocalState {
     /// Proposed bundles that are in a shadow run: they run alongside the active bundle, and their responses are compared.
     in_shadow_run: BTreeSet<B256>,
     /// Verdicts of the shadow runs that have finished.
-    verdicts: BTreeMap<B256, Verdict>,
+    verdicts: BTreeMap<B256, ShadowVerdict>,
     /// See [`History::rolled_back`].
     rolled_back: BTreeSet<B256>,
     rollback: RollbackView,
@@ -138,8 +137,10 @@ fn report(state: &State, local: &LocalState, digest: B256, has_shadow: bool) -> 
     match (has_shadow, local.verdicts.get(&digest)) {
         (true, None) if has_reported => None,
         (true, None) => wait(IN_SHADOW_RUN),
-        (true, Some(Verdict::Failed(why))) => refuse(why),
-        (false, _) | (true, Some(Verdict::Passed)) => (!has_reported_ready).then_some(Action::ReportReady(digest)),
+        (true, Some(ShadowVerdict::Failed(why))) => refuse(why),
+        (false, _) | (true, Some(ShadowVerdict::Passed)) => {
+            (!has_reported_ready).then_some(Action::ReportReady(digest))
+        }
     }
 }
 
@@ -157,7 +158,7 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     // The ledger still counts reports from an earlier shadow run as ready, so this node waits for its own verdict in the current run.
     let awaits_shadow_verdict = |digest: &B256| {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
-        has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
+        has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&ShadowVerdict::Passed)
     };
     let is_held = |digest: &B256| local.loaded.contains(digest) && local.waiting.contains_key(digest);
     let is_candidate =
@@ -355,7 +356,8 @@ impl Driver {
             rolled_back: ctx.trial.rolled_back.lock().clone(),
             rollback: ctx.ledger.read(|state| RollbackView::of(ctx, state)),
         };
-        let actions = ctx.ledger.read(|state| next(state, &local));
+        let (actions, active) = ctx.ledger.read(|state| (next(state, &local), state.bundle));
+        debug_assert!(!actions.contains(&Action::Drop(active)), "the active bundle is dropped");
         let mut all_done = true;
         for action in actions {
             all_done &= match action {
@@ -517,7 +519,7 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
     check_former_lags(bundles, digest).await?;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let down = down_members(ctx, digest, &set).await;
-    let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
+    let has_passed = shadows.verdicts().get(&digest) == Some(&ShadowVerdict::Passed);
     let was_rolled_back = ctx.trial.rolled_back.lock().contains(&digest);
     let checked = ctx.ledger.read(|state| {
         rules::check_activation_without(state, digest, &set, &down)?;

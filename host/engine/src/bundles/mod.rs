@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn cached_signers_apply_only_to_the_same_signatures_and_terms() {
-        let mut publication = eigenshift_ledger::command::Publication::unsigned(0, None);
+        let mut publication = Publication::unsigned(0, None);
         let hash = publication.typed_hash(&service(), B256::ZERO);
         let other = eigenshift_types::Service { chain_id: service().chain_id + 1, ..service() };
         let terms = [(service(), B256::ZERO), (service(), B256::with_last_byte(1)), (other, B256::ZERO)];

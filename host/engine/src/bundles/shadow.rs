@@ -44,7 +44,7 @@ struct RunningShadow {
 
 /// The result of all comparisons of one bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ShadowVerdict {
     Passed,
     /// States how many responses differed, and describes the first difference.
     Failed(String),
@@ -88,7 +88,7 @@ impl Shadows {
     }
 
     /// The verdicts on shadows that have finished.
-    pub fn verdicts(&self) -> BTreeMap<B256, Verdict> {
+    pub fn verdicts(&self) -> BTreeMap<B256, ShadowVerdict> {
         let running = self.running.lock();
         running.iter().filter_map(|(digest, shadow)| Some((*digest, verdict(&shadow.status)?))).collect_tree()
     }
@@ -133,14 +133,14 @@ impl Shadows {
     }
 }
 
-fn verdict(status: &ShadowStatus) -> Option<Verdict> {
+fn verdict(status: &ShadowStatus) -> Option<ShadowVerdict> {
     let ShadowStatus { tasks, differences, compared, different, example } = status;
     if different > differences {
         let example = example.as_deref().unwrap_or_default();
         let why = format!("in the shadow run, its responses to {different} of {compared} tasks differ; {example}");
-        return Some(Verdict::Failed(why));
+        return Some(ShadowVerdict::Failed(why));
     }
-    (compared >= tasks).then_some(Verdict::Passed)
+    (compared >= tasks).then_some(ShadowVerdict::Passed)
 }
 
 /// Describes the first difference between a shadow's responses and the real ones. Returns an error if this node could not run the shadow
@@ -278,7 +278,7 @@ mod tests {
         let status =
             |compared, different| ShadowStatus { tasks: 3, differences: 1, compared, different, example: None };
         assert_eq!(verdict(&status(2, 1)), None);
-        assert_eq!(verdict(&status(3, 1)), Some(Verdict::Passed));
-        assert!(matches!(verdict(&status(2, 2)), Some(Verdict::Failed(why)) if why.contains("2 of 2 tasks")));
+        assert_eq!(verdict(&status(3, 1)), Some(ShadowVerdict::Passed));
+        assert!(matches!(verdict(&status(2, 2)), Some(ShadowVerdict::Failed(why)) if why.contains("2 of 2 tasks")));
     }
 }

@@ -18,15 +18,14 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{Group, Leadership};
 use eigenshift_engine_authority::Authority;
 use eigenshift_engine_authority::versions::LoadedVersions;
-use eigenshift_engine_diagnosis::Reporter;
 use eigenshift_engine_diagnosis::counters::{Counter, Counters};
+use eigenshift_engine_diagnosis::{Event, Reporter};
 use eigenshift_engine_logic::Callbacks;
 use eigenshift_engine_logic::long_calls::LongCalls;
 use eigenshift_engine_logic::observed::Observed;
@@ -35,12 +34,10 @@ use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{
-    Address, B256, CollectTree, Identity, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec,
-    logic,
+    Address, B256, CollectTree, Identity, NodeId, Service, SigningDomain, TaskIndex, TaskSpec, logic,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
@@ -48,7 +45,6 @@ use tracing::Span;
 use crate::context::applications::ApplicationTasks;
 use crate::context::refusals::Refusals;
 use crate::context::sightings::Sightings;
-use crate::context::since::Since;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::replication::ledger::LedgerClient;
@@ -178,6 +174,11 @@ eigenshift_env::thread_safe!(
 impl AvsContext {
     pub fn versions(&self) -> &LoadedVersions {
         self.authority.versions()
+    }
+
+    /// Tells the diagnostic records and the health checks what has happened.
+    pub fn report(&self, event: Event<'_>) {
+        self.diagnosis.report(event);
     }
 
     pub const fn counters(&self) -> &Counters {

@@ -105,10 +105,7 @@ impl PrunedLogs {
 
 #[cfg(test)]
 mod tests {
-    use std::future::ready;
-
     use eigenshift_ledger::queue::Position;
-    use futures::FutureExt;
 
     use super::*;
 

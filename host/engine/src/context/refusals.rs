@@ -26,10 +26,19 @@ pub(crate) enum Refusal {
     Other,
 }
 
+#[derive(Clone, Copy)]
+struct Known {
+    refusal: Refusal,
+    /// Monotonic.
+    at: Duration,
+    /// Whether it is the outcome of this operator's response or observation.
+    is_of_work: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Refusals {
-    /// Each bundle's refusals, with the time at which they occurred (monotonic).
-    known: Cache<(B256, TriggerId), (Duration, Refusal), MAX_TRIGGERS>,
+    /// Each bundle's refusals.
+    known: Cache<(B256, TriggerId), Known, MAX_TRIGGERS>,
     /// The bundle of the methods that name none.
     active: Mutex<B256>,
     /// The questions for which the signing guard refuses the plugin's answer.
@@ -51,22 +60,31 @@ impl Refusals {
     }
 
     pub fn note_under(&self, bundle: B256, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
+        self.record(bundle, trigger, error, now, false);
+    }
+
+    /// Records the outcome of this operator's response or observation.
+    pub fn note_work(&self, bundle: B256, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
+        self.record(bundle, trigger, error, now, true);
+    }
+
+    fn record(&self, bundle: B256, trigger: &TriggerId, error: Option<&CallError>, at: Duration, is_of_work: bool) {
         let key = (bundle, trigger.clone());
         let refusal = match error {
             None => {
                 self.known.lock().pop(&key);
                 return;
             }
-            Some(CallError::RetryAfter(delay)) => Refusal::Until(now.saturating_add((*delay).min(MAX_DELAY))),
+            Some(CallError::RetryAfter(delay)) => Refusal::Until(at.saturating_add((*delay).min(MAX_DELAY))),
             Some(CallError::InvalidTask(_)) => Refusal::Invalid,
             Some(error) if error.blame() == Blame::Plugin => Refusal::Failed,
             Some(_) => Refusal::Other,
         };
-        self.known.put(key, (now, refusal));
+        self.known.put(key, Known { refusal, at, is_of_work });
     }
 
     pub fn under(&self, bundle: B256, trigger: &TriggerId) -> Option<(Duration, Refusal)> {
-        self.known.get(&(bundle, trigger.clone()))
+        self.known.get(&(bundle, trigger.clone())).map(|known| (known.at, known.refusal))
     }
 
     pub fn get(&self, trigger: &TriggerId) -> Option<Refusal> {
@@ -76,6 +94,13 @@ impl Refusals {
     /// The remainder of the delay that the plugin requested.
     pub fn delay(&self, trigger: &TriggerId, now: Duration) -> Option<Duration> {
         self.delay_under(self.active(), trigger, now)
+    }
+
+    /// Like [`Self::delay`], for a leader that is about to create a task. A delay of its own response or observation does not count:
+    /// each member keeps those itself.
+    pub fn creation_delay(&self, trigger: &TriggerId, now: Duration) -> Option<Duration> {
+        self.known.get(&(self.active(), trigger.clone())).filter(|known| !known.is_of_work)?;
+        self.delay(trigger, now)
     }
 
     pub fn delay_under(&self, bundle: B256, trigger: &TriggerId, now: Duration) -> Option<Duration> {
@@ -119,5 +144,17 @@ mod tests {
             [0, 2 * MAX_TRIGGERS - 1].map(|number| refusals.get(&trigger(number))),
             [None, Some(Refusal::Other)]
         );
+    }
+
+    #[test]
+    fn only_the_triggers_own_delay_holds_back_its_task() {
+        let trigger = TriggerId::Request { key: String::new() };
+        let refusals = Refusals::default();
+        let delay = Duration::from_secs(60);
+        let delays = || (refusals.delay(&trigger, Duration::ZERO), refusals.creation_delay(&trigger, Duration::ZERO));
+        refusals.note_work(B256::ZERO, &trigger, Some(&CallError::RetryAfter(delay)), Duration::ZERO);
+        assert_eq!(delays(), (Some(delay), None));
+        refusals.note(&trigger, Some(&CallError::RetryAfter(delay)), Duration::ZERO);
+        assert_eq!(delays(), (Some(delay), Some(delay)));
     }
 }

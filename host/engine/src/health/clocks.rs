@@ -26,7 +26,7 @@ const CLOCK_JUMP_MS: u64 = 1_000;
 
 /// The outcome of a clock comparison. Times are Unix milliseconds minus this node's monotonic time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Verdict {
+enum ClockComparison {
     /// There is no other member. This node uses its own clock.
     #[default]
     NoPeerClocks,
@@ -36,7 +36,7 @@ enum Verdict {
     Agreed(i64),
 }
 
-impl Verdict {
+impl ClockComparison {
     /// `clocks` are those of this node and of the members that replied. A development chain's time may jump or stand still, so the chain
     /// only breaks ties between members that disagree.
     fn of(mut clocks: Vec<i64>, chain: Option<i64>) -> Self {
@@ -90,16 +90,16 @@ struct ClockState {
     /// The time of the latest block. None until a new block arrives after startup, because the first one seen may be old.
     chain: Option<i64>,
     has_seen_block: bool,
-    verdict: Verdict,
+    verdict: ClockComparison,
     /// The last verdict that was not a dispute. Members often stop replying before they leave.
-    settled: Verdict,
+    settled: ClockComparison,
     was_wrong: bool,
 }
 
 impl ClockState {
-    fn decide(&mut self, verdict: Verdict) {
+    fn decide(&mut self, verdict: ClockComparison) {
         self.verdict = verdict.after(self.settled, self.chain);
-        if self.verdict != Verdict::Dispute {
+        if self.verdict != ClockComparison::Dispute {
             self.settled = self.verdict;
         }
     }
@@ -133,7 +133,7 @@ impl Clocks {
     /// Offset of this node's clock from the majority's, in milliseconds: positive if ahead, negative if behind. None if it is within
     /// tolerance, or unknown.
     pub fn error(&self, clock: &dyn Clock) -> Option<i64> {
-        let Verdict::Agreed(time) = self.state.lock().verdict else { return None };
+        let ClockComparison::Agreed(time) = self.state.lock().verdict else { return None };
         Some(own_clock_offset(clock).saturating_sub(time)).filter(|error| error.unsigned_abs() >= TOLERANCE_MS)
     }
 
@@ -144,7 +144,7 @@ impl Clocks {
 
     /// Unix time in milliseconds, corrected to the majority's if this node's clock is wrong. None while the clocks are in dispute.
     pub fn unix_ms(&self, clock: &dyn Clock) -> Option<u64> {
-        let is_known = self.state.lock().verdict != Verdict::Dispute;
+        let is_known = self.state.lock().verdict != ClockComparison::Dispute;
         is_known.then(|| clock.unix_ms().saturating_add_signed(self.error(clock).map_or(0, i64::saturating_neg)))
     }
 
@@ -195,7 +195,7 @@ impl Clocks {
         let mut state = self.state.lock();
         state.replies = clocks.len() - 1;
         let has_no_replies = clocks.len() == 1 && has_unresponsive_member;
-        let verdict = if has_no_replies { Verdict::Dispute } else { Verdict::of(clocks, state.chain) };
+        let verdict = if has_no_replies { ClockComparison::Dispute } else { ClockComparison::of(clocks, state.chain) };
         state.decide(verdict);
         drop(state);
         let complaint = self.complaint(clock);
@@ -214,44 +214,49 @@ mod tests {
 
     #[test]
     fn the_majority_of_clocks_decides_and_the_chain_only_breaks_ties() {
-        let is_right = |clocks: &[i64], chain| match Verdict::of(clocks.to_vec(), chain) {
-            Verdict::Agreed(time) => (0..=30).contains(&time),
+        let is_right = |clocks: &[i64], chain| match ClockComparison::of(clocks.to_vec(), chain) {
+            ClockComparison::Agreed(time) => (0..=30).contains(&time),
             _ => false,
         };
         for wrong in [-300_000, 300_000] {
             for chain in [None, Some(0), Some(wrong)] {
                 assert!(is_right(&[wrong, 10, 20], chain) && is_right(&[10, 20, wrong, 0], chain));
                 assert!(is_right(&[wrong, wrong, 10, 20, 30], chain));
-                assert_eq!(Verdict::of(vec![wrong], chain), Verdict::NoPeerClocks);
+                assert_eq!(ClockComparison::of(vec![wrong], chain), ClockComparison::NoPeerClocks);
             }
             assert!(is_right(&[wrong, 10], Some(0)) && is_right(&[10, wrong], Some(0)));
-            assert_eq!(Verdict::of(vec![wrong, 10], None), Verdict::Dispute);
+            assert_eq!(ClockComparison::of(vec![wrong, 10], None), ClockComparison::Dispute);
             assert!(is_right(&[10, 20], None) && is_right(&[10, 20], Some(wrong)));
         }
     }
 
     #[test]
     fn the_last_member_keeps_the_agreed_time_while_the_chain_confirms_it() {
-        let agreed = Verdict::Agreed(0);
-        let verdicts = [Some(-4_999), Some(5_000), None].map(|chain| Verdict::NoPeerClocks.after(agreed, chain));
-        assert_eq!(verdicts, [agreed, Verdict::NoPeerClocks, Verdict::NoPeerClocks]);
-        assert_eq!(Verdict::Dispute.after(agreed, Some(0)), Verdict::Dispute);
+        let agreed = ClockComparison::Agreed(0);
+        let verdicts =
+            [Some(-4_999), Some(5_000), None].map(|chain| ClockComparison::NoPeerClocks.after(agreed, chain));
+        assert_eq!(verdicts, [agreed, ClockComparison::NoPeerClocks, ClockComparison::NoPeerClocks]);
+        assert_eq!(ClockComparison::Dispute.after(agreed, Some(0)), ClockComparison::Dispute);
     }
 
     #[test]
     fn the_last_member_keeps_the_agreed_time_although_the_others_were_silent_before_they_left() {
         let mut state = ClockState { chain: Some(0), ..ClockState::default() };
-        for verdict in [Verdict::Agreed(0), Verdict::Dispute, Verdict::NoPeerClocks] {
+        for verdict in [ClockComparison::Agreed(0), ClockComparison::Dispute, ClockComparison::NoPeerClocks] {
             state.decide(verdict);
         }
-        assert_eq!(state.verdict, Verdict::Agreed(0));
+        assert_eq!(state.verdict, ClockComparison::Agreed(0));
     }
 
     #[test]
     fn the_chain_decides_if_no_other_clock_agrees_with_the_median() {
         for clocks in [vec![-2_137_000, -2_224_000, 0], vec![60_000, 0, 0, 90_000]] {
-            assert_eq!(Verdict::of(clocks.clone(), None), Verdict::Dispute, "a node that has just started waits");
-            assert_eq!(Verdict::of(clocks, Some(-900)), Verdict::Agreed(0));
+            assert_eq!(
+                ClockComparison::of(clocks.clone(), None),
+                ClockComparison::Dispute,
+                "a node that has just started waits"
+            );
+            assert_eq!(ClockComparison::of(clocks, Some(-900)), ClockComparison::Agreed(0));
         }
     }
 }

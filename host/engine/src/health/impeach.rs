@@ -12,7 +12,7 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::Health;
-use super::rules::{Evidence, Verdict};
+use super::rules::{Evidence, Judgment};
 use super::standstill::Standstill;
 use crate::peers::charges::{FORGERY_FINE, RESULTS};
 use crate::peers::{self, PeerError, messages, poll};
@@ -62,7 +62,7 @@ fn fine_forgers(health: &Health, leader: Option<NodeId>) {
     let ctx = &health.ctx;
     for (author, count) in ctx.ledger.take_forgeries() {
         ctx.group.fine(author, RESULTS.account, FORGERY_FINE * count);
-        if Some(author) == leader && health.report(Evidence::Forgeries(author, count)) != Verdict::Dismiss {
+        if Some(author) == leader && health.report(Evidence::Forgeries(author, count)) != Judgment::Dismiss {
             ctx.group.stop_following(author);
         }
     }

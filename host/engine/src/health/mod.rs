@@ -32,6 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::{Event, Subscriber};
+use eigenshift_env::Clock;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{State, majority};
 use eigenshift_types::NodeId;
@@ -54,7 +56,7 @@ use outvoted::Outvoted;
 pub(crate) use own::ChainRead;
 use own::OwnHealth;
 pub(crate) use reach::reaches;
-use rules::{Evidence, Verdict, View};
+use rules::{Evidence, Judgment, View};
 
 /// A chain endpoint counts as stalled if it has delivered no new block for this long, and other voters have newer blocks.
 const STALE_HEAD_AGE: Duration = Duration::from_secs(120);
@@ -126,7 +128,7 @@ impl Health {
     }
 
     /// Judges evidence against the leader, and records the accusation that follows, if any. Do not call this inside a ledger read.
-    pub fn report(&self, evidence: Evidence<'_>) -> Verdict {
+    pub fn report(&self, evidence: Evidence<'_>) -> Judgment {
         let ctx = &self.ctx;
         let view = View {
             now: ctx.now(),
@@ -138,12 +140,12 @@ impl Health {
         };
         let verdict = rules::verdict(evidence, &view);
         match &verdict {
-            Verdict::AccuseIdle(node, why) => self.accusations.lock().accuse(*node, why, view.now),
-            Verdict::Accuse(node, why) => {
+            Judgment::AccuseIdle(node, why) => self.accusations.lock().accuse(*node, why, view.now),
+            Judgment::Accuse(node, why) => {
                 ctx.counters().add(Counter::Leader, "accused");
                 self.accusations.lock().accuse(*node, why, view.now);
             }
-            Verdict::AccuseRecent(span, why) => {
+            Judgment::AccuseRecent(span, why) => {
                 ctx.counters().add(Counter::Leader, "accused");
                 tracing::warn!("this node asks for another leader: {why}");
                 self.accusations.lock().accuse_recent(*span, why, view.now);
@@ -290,5 +292,25 @@ impl Health {
         });
         let results = join_all(pings).await.into_iter().collect();
         self.contacts.note(&results, ctx.now());
+    }
+}
+impl Subscriber for Health {
+    fn on_event(&self, event: Event<'_>, clock: &dyn Clock) {
+        match event {
+            Event::Signed { task, responses, is_new: true } => {
+                responses.iter().for_each(|response| self.outvoted.note_computed(task, response));
+            }
+            Event::Unreachable { aggregator } => self.own.lock().record_delivery(aggregator, false, clock.monotonic()),
+            Event::Delivered { aggregator, is_reachable, .. } => {
+                self.own.lock().record_delivery(aggregator, is_reachable, clock.monotonic());
+            }
+            Event::AttemptEnded { task, .. } => {
+                if let Some(loss) = self.outvoted.loss(task, self.ctx.service.service_manager) {
+                    self.ctx.counters().add(Counter::Outvoted, loss.kind());
+                    self.outvoted.warn(loss, &self.ctx.chain.endpoints(), clock.monotonic());
+                }
+            }
+            _ => {}
+        }
     }
 }

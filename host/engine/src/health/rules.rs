@@ -88,7 +88,7 @@ pub(super) struct View {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Judgment {
     Dismiss,
     /// Discard the work's deadline.
     Forget,
@@ -104,39 +104,40 @@ pub(crate) enum Verdict {
     Abandon,
 }
 
-pub(super) fn verdict(evidence: Evidence<'_>, view: &View) -> Verdict {
+pub(super) fn verdict(evidence: Evidence<'_>, view: &View) -> Judgment {
     let timeouts = &view.timeouts;
     // Fees that hold up all members excuse undone work.
     let is_held_by_fees = view.fees_calm_for < timeouts.overdue;
-    let accuse_recent =
-        |span: Duration, why: String| if is_held_by_fees { Verdict::Dismiss } else { Verdict::AccuseRecent(span, why) };
+    let accuse_recent = |span: Duration, why: String| {
+        if is_held_by_fees { Judgment::Dismiss } else { Judgment::AccuseRecent(span, why) }
+    };
     match evidence {
-        Evidence::Forgeries(_, count) if count < MAX_FORGERIES => Verdict::Dismiss,
+        Evidence::Forgeries(_, count) if count < MAX_FORGERIES => Judgment::Dismiss,
         Evidence::Forgeries(leader, _) => {
-            Verdict::Accuse(leader, "it commits invalid certificates or operator sets".to_owned())
+            Judgment::Accuse(leader, "it commits invalid certificates or operator sets".to_owned())
         }
         Evidence::InvalidTask { creator, task, why, unverified_for, is_behind } => match (unverified_for, is_behind) {
-            (Some(time), _) if time < timeouts.suspicion_delay() => Verdict::Dismiss,
-            (Some(_), None) => Verdict::CheckEndpoint,
-            (Some(_), Some(true)) => Verdict::Dismiss,
-            _ => Verdict::Accuse(creator, format!("task {task} is not valid: {why}")),
+            (Some(time), _) if time < timeouts.suspicion_delay() => Judgment::Dismiss,
+            (Some(_), None) => Judgment::CheckEndpoint,
+            (Some(_), Some(true)) => Judgment::Dismiss,
+            _ => Judgment::Accuse(creator, format!("task {task} is not valid: {why}")),
         },
-        Evidence::HeldObservation(leader, why) => Verdict::Accuse(leader, why.to_owned()),
+        Evidence::HeldObservation(leader, why) => Judgment::Accuse(leader, why.to_owned()),
         Evidence::Standstill { leader, stalled_for, is_transfer_due, policy, slow_time } => {
             let limit = match policy {
-                _ if view.leads => return Verdict::Dismiss,
+                _ if view.leads => return Judgment::Dismiss,
                 _ if is_transfer_due => timeouts.overdue,
-                _ if is_held_by_fees => return Verdict::Dismiss,
+                _ if is_held_by_fees => return Judgment::Dismiss,
                 Some(Policy::AfterTask | Policy::Every(_)) => timeouts.idle_turn,
                 Some(Policy::IntervalMs(ms)) => timeouts.idle_turn.max(Duration::from_millis(ms) * 2),
-                Some(Policy::Sticky) | None => return Verdict::Dismiss,
+                Some(Policy::Sticky) | None => return Judgment::Dismiss,
             };
             if stalled_for < limit.saturating_add(slow_time) {
-                return Verdict::Dismiss;
+                return Judgment::Dismiss;
             }
             let why =
                 format!("it has led for {} s, or no task has started or ended for that long", stalled_for.as_secs());
-            if is_transfer_due { Verdict::Abandon } else { Verdict::AccuseIdle(leader, why) }
+            if is_transfer_due { Judgment::Abandon } else { Judgment::AccuseIdle(leader, why) }
         }
         Evidence::NeglectedRetry(subject) => {
             accuse_recent(timeouts.overdue, format!("{subject} has had no attempt for a long time"))
@@ -144,16 +145,16 @@ pub(super) fn verdict(evidence: Evidence<'_>, view: &View) -> Verdict {
         Evidence::OutdatedTerms(id) => {
             accuse_recent(timeouts.overdue, format!("question {id} is retried under outdated terms"))
         }
-        Evidence::Outstanding(Work::Sweep, ..) if !view.is_healthy => Verdict::Forget,
-        Evidence::Outstanding(_, deadline, _) if view.now < deadline.at => Verdict::Postpone(deadline),
+        Evidence::Outstanding(Work::Sweep, ..) if !view.is_healthy => Judgment::Forget,
+        Evidence::Outstanding(_, deadline, _) if view.now < deadline.at => Judgment::Postpone(deadline),
         Evidence::Outstanding(work, deadline, calls) => {
             if let Some(later) = calls.and_then(|(excuse, call_time)| deadline.excuse(excuse, call_time, view.now)) {
-                return Verdict::Postpone(later);
+                return Judgment::Postpone(later);
             }
             let why = match work {
                 Work::Sweep => "the sweep of earlier events has stalled for ten minutes".to_owned(),
-                _ if view.leads || !view.is_auditor => return Verdict::Dismiss,
-                Work::Event { is_repeat: true, .. } => return Verdict::Dismiss,
+                _ if view.leads || !view.is_auditor => return Judgment::Dismiss,
+                Work::Event { is_repeat: true, .. } => return Judgment::Dismiss,
                 Work::Event { block, .. } => format!("an event in block {block} has no task"),
                 Work::Timer(name) => format!("the timer {name:?} has not fired"),
                 Work::Schedule(name) => format!("the schedule {name:?} has not fired"),

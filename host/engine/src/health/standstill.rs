@@ -7,13 +7,13 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::settings::Mode;
 
 use super::Health;
-use super::rules::{Evidence, Verdict};
+use super::rules::{Evidence, Judgment};
 use crate::context::AvsContext;
 use crate::context::since::Since;
 
 /// The values that change when the leader makes progress. Tasks count as progress only in the rotation mode `leadership`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Progress {
+struct LeaderProgress {
     term: u64,
     /// Whether a leadership transfer is pending.
     is_transfer_due: bool,
@@ -21,7 +21,7 @@ struct Progress {
     unsettled: usize,
 }
 
-impl Progress {
+impl LeaderProgress {
     fn of(state: &State) -> Self {
         let rotates_leadership =
             state.settings.as_ref().is_none_or(|settings| settings.rotation.mode == Mode::Leadership);
@@ -32,7 +32,7 @@ impl Progress {
 
 /// The leader's latest progress, and when it was made (monotonic).
 #[derive(Default)]
-pub(crate) struct Standstill(Since<Progress>);
+pub(crate) struct Standstill(Since<LeaderProgress>);
 
 impl Standstill {
     /// Reports how long the leader has made no progress, because it may be withholding tasks. In the rotation mode `assignment`, that is
@@ -40,16 +40,16 @@ impl Standstill {
     pub fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let now = ctx.now();
-        let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
+        let (progress, leader) = ctx.ledger.read(|state| (LeaderProgress::of(state), state.leader));
         let policy = ctx.setting(|settings| Some(settings.rotation.policy));
         let stalled_for = self.stalled_for(progress, now);
         let is_transfer_due = progress.is_transfer_due;
         let slow_time = slow_work_time(ctx);
         let verdict = health.report(Evidence::Standstill { leader, stalled_for, is_transfer_due, policy, slow_time });
-        if verdict != Verdict::Dismiss {
+        if verdict != Judgment::Dismiss {
             *self = Self::default();
         }
-        if verdict == Verdict::Abandon {
+        if verdict == Judgment::Abandon {
             ctx.counters().add(Counter::Leader, "left");
             tracing::warn!(
                 "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
@@ -59,7 +59,7 @@ impl Standstill {
     }
 
     /// How long there has been no progress.
-    fn stalled_for(&mut self, progress: Progress, now: Duration) -> Duration {
+    fn stalled_for(&mut self, progress: LeaderProgress, now: Duration) -> Duration {
         self.0.see([progress], now);
         now.saturating_sub(self.0.get(&progress).unwrap_or(now))
     }
@@ -86,9 +86,9 @@ mod tests {
     fn tasks_count_as_progress_only_when_leadership_rotates() {
         let changes = |mode| {
             let mut sim = eigenshift_testing::ledger::Sim::new(mode);
-            let before = Progress::of(sim.state());
+            let before = LeaderProgress::of(sim.state());
             sim.log_as(0, &sim.create(0, false));
-            before != Progress::of(sim.state())
+            before != LeaderProgress::of(sim.state())
         };
         assert_eq!([Mode::Leadership, Mode::Assignment].map(changes), [true, false]);
     }
@@ -97,7 +97,7 @@ mod tests {
     fn progress_resets_the_stall_timer() {
         let mut standstill = Standstill::default();
         let at = Duration::from_secs;
-        let progress = |ends| Progress { term: 1, is_transfer_due: false, ends, unsettled: 0 };
+        let progress = |ends| LeaderProgress { term: 1, is_transfer_due: false, ends, unsettled: 0 };
         let stalled_for = [(0, 10), (0, 70), (1, 80), (1, 90)]
             .map(|(ends, now)| standstill.stalled_for(progress(ends), at(now)).as_secs());
         assert_eq!(stalled_for, [0, 60, 0, 10]);

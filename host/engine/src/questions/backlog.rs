@@ -7,9 +7,8 @@ use std::time::Duration;
 use eigenshift_chain::Error;
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::failures::Failures;
-use eigenshift_engine_reads::event_log::{Page, Pager};
+use eigenshift_engine_reads::event_log::{FeedPager, Page};
 use eigenshift_engine_reads::feed::{Event, Feed};
-use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_ledger::{State, Task};
@@ -22,7 +21,7 @@ use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
 use crate::context::claims::scope_of;
 use crate::context::pruned::Gap;
 use crate::health::deadline::{Deadline, Excuse};
-use crate::health::rules::{Evidence, Verdict, Work};
+use crate::health::rules::{Evidence, Judgment, Work};
 use crate::questions::cursor::first_open;
 use crate::questions::window::window_floor;
 use crate::tasks::errors::StepError;
@@ -125,7 +124,7 @@ struct ScanState {
     uncounted: u64,
     /// The ledger's count of activations when those events were read.
     activations: u64,
-    pager: Pager,
+    pager: FeedPager,
     next_scan: Duration,
     /// Whether the last scan of the AVS's own chain left nothing to read or watch.
     is_idle: bool,
@@ -313,7 +312,7 @@ impl ChainBacklog {
                     let work = Work::Event { block: id.block(), is_repeat };
                     let calls = self.audit.excuse(|_| Excuse { is_asked, is_busy: false });
                     match self.audit.health.report(Evidence::Outstanding(work, deadline, Some(calls))) {
-                        Verdict::Postpone(later) => Some(later),
+                        Judgment::Postpone(later) => Some(later),
                         _ => Some(deadline.next(if std::mem::replace(&mut is_repeat, true) { now } else { ctx.now() })),
                     }
                 }

@@ -9,7 +9,7 @@ use eigenshift_engine_logic::triggers::{MAX_EARLY_MS, Period, schedule_of};
 use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_engine_reads::delegations::Purpose;
 use eigenshift_engine_reads::feed::Event;
-use eigenshift_engine_reads::operator_sets::{Scope, missing_stake};
+use eigenshift_engine_reads::operator_sets::missing_stake;
 use eigenshift_ledger::queue::{Closing, Intake, QuestionId, QueueChange, short_reason};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
@@ -30,7 +30,7 @@ use crate::tasks::errors::StepError;
 use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, is_answered};
 use crate::tasks::sources::feeds::feeds;
-use crate::tasks::sources::slots::{Progress, newest_slot, slot_at};
+use crate::tasks::sources::slots::{SlotClock, newest_slot, slot_at};
 use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::check::{check_index, dry_answer, task_of_event};
 
@@ -407,7 +407,7 @@ pub(super) async fn trigger_reason(queue: &Queue, id: TaskId, is_thorough: bool)
 fn is_slot_early(queue: &Queue, trigger: &TriggerId) -> bool {
     let unix_ms = queue.health.agreed_time();
     let head = queue.ctx.chain.heads().borrow().block.number;
-    let progress = Progress { unix_ms, head, pace: queue.ctx.chain.pace(), ready_block: None };
+    let progress = SlotClock { unix_ms, head, pace: queue.ctx.chain.pace(), ready_block: None };
     match queue.ctx.active_logic().and_then(|logic| schedule_of(logic.source()?, trigger)) {
         Some((schedule, start)) => start > progress.horizon(&schedule),
         None => unix_ms.is_some_and(|now| trigger.begins_after(now.saturating_add(MAX_EARLY_MS))),
@@ -422,7 +422,7 @@ async fn is_slot_over(queue: &Queue, trigger: &TriggerId) -> bool {
     let unix_ms = queue.health.agreed_time();
     let schedule = logic.source().and_then(|source| schedule_of(source, trigger)).map(|(schedule, _)| schedule);
     let timer = logic.source().and_then(|source| source.timers().into_iter().find(|timer| timer.name == *name));
-    let ready_block = Progress::read(ctx, schedule.as_slice(), unix_ms).await.ready_block;
+    let ready_block = SlotClock::read(ctx, schedule.as_slice(), unix_ms).await.ready_block;
     let current = match (schedule.as_ref().map(Period::of), timer) {
         (Some(Period::Cron(schedule)), _) => {
             unix_ms.and_then(|now| schedule.last_firing(now / 1000)).map(|time| time.saturating_mul(1000))

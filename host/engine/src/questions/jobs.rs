@@ -188,7 +188,7 @@ impl Jobs {
         let ctx = &self.queue.ctx;
         let bundle = task.spec.bundle_digest;
         let started = self.creator.next_attempt(&task.trigger, task.spec.reference_block).await;
-        TriggerError::record(started.as_ref().err(), &ctx.diagnosis.findings, &task.trigger, bundle);
+        TriggerError::report(started.as_ref().err(), &ctx.diagnosis, &task.trigger, bundle);
         let Err(error) = started else { return Ok(Start::Started) };
         let is_barred = task.certificates.is_empty() && ctx.ledger.read(|state| ctx.is_barred(state, bundle));
         let is_waiting = matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing);
@@ -202,10 +202,7 @@ impl Jobs {
     async fn create(&self, id: QuestionId) -> Result<Start, TriggerError> {
         let ctx = &self.queue.ctx;
         let trigger = id.trigger(ctx.service.chain_id);
-        // Each member keeps the delays of its own responses and observations. The leader keeps those of `on-trigger`.
-        if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now())
-            && ctx.diagnosis.findings.call_cause(&trigger).is_none()
-        {
+        if let Some(delay) = ctx.refusals.creation_delay(&trigger, ctx.now()) {
             return Err(TriggerError::Plugin(CallError::RetryAfter(delay)));
         }
         let event = find_event(ctx, &id).await.map_err(TriggerError::not_now)?;

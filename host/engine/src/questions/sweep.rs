@@ -24,7 +24,7 @@ use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::context::pruned::Gap;
 use crate::health::deadline::Deadline;
-use crate::health::rules::{Evidence, Verdict, Work};
+use crate::health::rules::{Evidence, Judgment, Work};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::feeds::feeds;
@@ -254,8 +254,8 @@ impl Sweeper {
             let new = Expectation { sweep, position, opened, deadline };
             let pending = expectation.filter(|old| ctx.ledger.read(|state| old.is_pending(state))).unwrap_or(new);
             self.expectation = match queue.health.report(Evidence::Outstanding(Work::Sweep, pending.deadline, None)) {
-                Verdict::Forget => None,
-                Verdict::Postpone(_) => Some(pending),
+                Judgment::Forget => None,
+                Judgment::Postpone(_) => Some(pending),
                 _ => Some(new),
             };
             return Ok(has_next_page);

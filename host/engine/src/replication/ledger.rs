@@ -10,15 +10,17 @@ use eigenshift_consensus::{Group, ProposeError};
 use eigenshift_env::Env;
 use eigenshift_env::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS};
 use eigenshift_ledger::group::CommandGroup;
+use futures::future::join;
+
+use crate::replication::uncommitted::Watch;
 pub use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
 pub use eigenshift_types::Identity;
-use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey, frame};
+use eigenshift_types::{Certificate, CommandId, NodeId, NodeKey, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
 
-use crate::replication::previews::Certificates;
 use crate::replication::replica::Replica;
 use crate::rpc::requests::{OLD_LEDGER, RequestCode};
 
@@ -127,14 +129,26 @@ impl LedgerClient {
         self.replica.notify_watchers();
     }
 
-    /// Marks a certificate's signature as already verified. See [`Replica::mark_verified`].
-    pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
-        self.replica.mark_verified(task, certificate);
+    /// Follows the attempt's certificates that this node builds or verifies from now on, before they are committed.
+    pub(crate) fn uncommitted(&self, task: TaskId) -> Watch {
+        self.replica.uncommitted.watch(task)
     }
 
-    /// The attempt's certificates that this node verifies from now on, before they are committed.
-    pub(crate) fn previews(&self, task: TaskId) -> watch::Receiver<Certificates> {
-        self.replica.previews.watch(task)
+    /// Like [`Self::propose_grouped`], for a certificate that this node has built for the attempt `task`.
+    ///
+    /// It becomes [uncommitted](Self::uncommitted) once its proposal is under way. An intent that relies on it therefore follows it in the
+    /// log, without waiting for its commit.
+    pub(crate) async fn propose_certificate(
+        &self,
+        task: TaskId,
+        assignment_epoch: u64,
+        certificate: &Certificate,
+        linger: Option<Duration>,
+    ) -> Proposed {
+        let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
+        let announce = async { self.replica.uncommitted.add_own(task, assignment_epoch, certificate) };
+        // `join` polls in order, and keeps the second result until the first is there.
+        join(self.propose_grouped(&command, linger), announce).await.0
     }
 
     /// Proposes a command and waits until this node has applied it.

@@ -1,5 +1,5 @@
 //! This node's replica of the ledger, and the client that reads it and proposes commands.
 
 pub mod ledger;
-pub(crate) mod previews;
 pub mod replica;
+pub(crate) mod uncommitted;

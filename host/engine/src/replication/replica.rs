@@ -6,13 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use eigenshift_consensus::{ApprovedMembers, MachineError, Peer, StateMachine};
-use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Halt, LedgerEntry, Machine, Member, Payload, Refusal, Reply, SignedCommand, State};
-use eigenshift_types::{B256, Certificate, NodeId, ResponseKey, keccak256};
+use eigenshift_types::{B256, NodeId, keccak256};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::replication::previews::Previews;
+use crate::replication::uncommitted::Uncommitted;
 
 /// A leader may have decided on a membership change this many entries before it appends the change.
 const MAX_ENTRIES_IN_FLIGHT: u64 = 64;
@@ -24,16 +23,14 @@ pub struct Replica {
     applied: Arc<watch::Sender<u64>>,
     halted: Arc<watch::Sender<Option<Halt>>>,
     uncertified_tasks: Arc<AtomicUsize>,
-    /// Emptied before each batch of entries.
-    own_certificates: Arc<Mutex<BTreeMap<(TaskId, ResponseKey), Certificate>>>,
-    pub(crate) previews: Arc<Previews>,
+    pub(crate) uncommitted: Uncommitted,
     /// How many invalid certificates and operator sets each member has signed, since they were last taken.
     forgeries: Arc<Mutex<BTreeMap<NodeId, u32>>>,
     /// The log index at which `max-voters` last changed, and its earlier value. Only the Raft group's clone has it.
     former_max_voters: Option<(u64, usize)>,
 }
 
-eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates, previews, forgeries, former_max_voters);
+eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, uncommitted, forgeries, former_max_voters);
 
 impl Replica {
     /// Reads the state. Keep `read` short: it blocks the node from applying entries.
@@ -58,17 +55,10 @@ impl Replica {
         self.uncertified_tasks.load(Ordering::Relaxed)
     }
 
-    /// Marks the signature of a certificate that this node created as already verified, so that `apply` does not verify it again.
-    pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
-        self.previews.offer(task, &certificate);
-        self.own_certificates.lock().insert((task, certificate.key.clone()), certificate);
-    }
-
     /// Runs on the state machine's thread. Another thread that waited for the write lock during a pairing check would
     /// block all readers.
     fn learn_own_certificates(&self) {
-        let own = std::mem::take(&mut *self.own_certificates.lock());
-        for ((task, _), certificate) in own {
+        for (task, certificate) in self.uncommitted.take_news() {
             if self.read(|state| state.unsettled_task(task).is_some()) {
                 let results = self.machine.read().check_own_certificate(&certificate);
                 self.machine.write().learn(results);
@@ -115,7 +105,7 @@ impl StateMachine for Replica {
         if let Some(Command::Certificate { certificate, .. }) = decoded
             && let Some(task) = self.machine.read().verified_for(&certificate)
         {
-            self.previews.offer(task.id(), &certificate);
+            self.uncommitted.add_verified(task.id(), &certificate);
         }
     }
 

@@ -51,7 +51,7 @@ impl fmt::Display for Cursor {
 
 /// What a reader gets next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum NextEntry {
     Deliver(Box<Task>),
     /// Tasks that the reader has not seen may have been evicted.
     ReportLoss,
@@ -77,7 +77,7 @@ impl Position {
     }
 
     /// Returns the next step, and moves past it.
-    pub fn advance(&mut self, state: &State) -> Option<Step> {
+    pub fn advance(&mut self, state: &State) -> Option<NextEntry> {
         let retained = state.ended.len();
         let unseen = usize::try_from(state.ends.saturating_sub(self.cursor.ends)).unwrap_or(usize::MAX);
         // The first eviction raises the floor. Before that, `ended` lacks only reopened tasks, which will end again.
@@ -85,7 +85,7 @@ impl Position {
         if std::mem::take(&mut self.is_foreign) || may_have_lost {
             self.cursor.cluster = fingerprint(state);
             self.move_before_last(state, retained_without_gap(state));
-            return Some(Step::ReportLoss);
+            return Some(NextEntry::ReportLoss);
         }
         let unseen = unseen.min(retained);
         // A request that waits for another attempt will end again, even if it is given up.
@@ -99,7 +99,7 @@ impl Position {
             self.certified.retain(|id| state.unsettled_task(*id).is_some());
             state.live_tasks().find(|task| is_complete(task) && self.certified.insert(task.id()))
         });
-        task.map(|task| Step::Deliver(Box::new(task.clone())))
+        task.map(|task| NextEntry::Deliver(Box::new(task.clone())))
     }
 
     /// Moves the cursor so that the last `count` ended tasks follow it.
@@ -160,9 +160,9 @@ mod tests {
 
     /// All steps that are due: a task's index, or none for a loss.
     fn drain(position: &mut Position, state: &State) -> Vec<Option<TaskIndex>> {
-        let index = |step: Step| match step {
-            Step::Deliver(task) => Some(task.spec.index),
-            Step::ReportLoss => None,
+        let index = |step: NextEntry| match step {
+            NextEntry::Deliver(task) => Some(task.spec.index),
+            NextEntry::ReportLoss => None,
         };
         std::iter::from_fn(|| position.advance(state)).take(100).map(index).collect()
     }
@@ -193,7 +193,9 @@ mod tests {
         finish(&mut sim, &[3, 1, 2]);
         for expected in [3, 1, 2] {
             position = resume(&position, sim.state()).unwrap();
-            assert!(matches!(position.advance(sim.state()), Some(Step::Deliver(task)) if task.spec.index == expected));
+            assert!(
+                matches!(position.advance(sim.state()), Some(NextEntry::Deliver(task)) if task.spec.index == expected)
+            );
         }
         assert_eq!(position.advance(sim.state()), None);
     }

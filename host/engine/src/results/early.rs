@@ -9,7 +9,7 @@ use eigenshift_ledger::Task;
 use eigenshift_types::TaskIndex;
 
 use crate::context::AvsContext;
-use crate::replication::previews::Certificates;
+use crate::replication::uncommitted::Watch;
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::submit::submission::is_complete;
 
@@ -36,11 +36,12 @@ pub(super) async fn early_result(ctx: &AvsContext, own: &OwnResponses, index: Ta
     if when == ReplyWhen::Verified
         && let Some(id) = ctx.ledger.read(|state| state.live_task(index).map(Task::id))
     {
-        let mut previews = ctx.ledger.previews(id);
-        while previews.changed().await.is_ok()
-            && let Some(task) = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned())
-        {
-            if let Some(complete) = completed(task, &previews.borrow(), own) {
+        let mut uncommitted = ctx.ledger.uncommitted(id);
+        loop {
+            uncommitted.changed().await;
+            let task = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
+            let Some(task) = task else { break };
+            if let Some(complete) = completed(task, &uncommitted, own) {
                 return complete;
             }
         }
@@ -50,10 +51,10 @@ pub(super) async fn early_result(ctx: &AvsContext, own: &OwnResponses, index: Ta
 
 /// A signature covers only the digest. This node's own response shows that key and payload belong to it, and that the task's
 /// operator set is genuine.
-fn completed(mut task: Task, previews: &Certificates, own: &OwnResponses) -> Option<Task> {
+fn completed(mut task: Task, uncommitted: &Watch, own: &OwnResponses) -> Option<Task> {
     let id = task.id();
-    for certificate in previews.values().filter(|certificate| own.contains(id, certificate)) {
-        task.certificates.entry(certificate.key.clone()).or_insert_with(|| certificate.clone());
+    for certificate in uncommitted.verified().into_iter().filter(|certificate| own.contains(id, certificate)) {
+        task.certificates.entry(certificate.key.clone()).or_insert(certificate);
     }
     is_complete(&task).then_some(task)
 }
@@ -93,10 +94,10 @@ mod tests {
         ] {
             let mut replica = Replica::default();
             replica.restore(&sim.machine.snapshot()).unwrap();
-            let previews = replica.previews.watch(task.id());
+            let uncommitted = replica.uncommitted.watch(task.id());
             let command = Command::Certificate { assignment_epoch: 0, certificate: Box::new(certificate) };
             replica.anticipate(sim.signed(aggregator, &command).encode().into());
-            assert_eq!(completed(task.clone(), &previews.borrow(), &own).is_some(), case == "valid", "{case}");
+            assert_eq!(completed(task.clone(), &uncommitted, &own).is_some(), case == "valid", "{case}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cursor::{Position, Step};
+use super::cursor::{NextEntry, Position};
 use super::reader::ResultReader;
 use super::{Cursor, ResultError, TaskResult};
 
@@ -41,8 +41,8 @@ impl Feed {
     pub async fn next_result(&mut self) -> Option<Result<TaskResult, ResultError>> {
         let position = &mut self.position;
         let task = match self.reader.until_stopped(|state| position.advance(state)).await? {
-            Step::Deliver(task) => task,
-            Step::ReportLoss => return Some(Err(ResultError::Lost)),
+            NextEntry::Deliver(task) => task,
+            NextEntry::ReportLoss => return Some(Err(ResultError::Lost)),
         };
         let retry_timeout = if self.has_failed { Duration::ZERO } else { RETRY_TIMEOUT };
         let result = self.reader.result_within(&task, retry_timeout).await;

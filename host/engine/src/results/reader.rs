@@ -51,7 +51,7 @@ const INVALID_LIFETIME: Duration = Duration::from_secs(60);
 
 const NOT_LOADED: &str = "the task's plugin version is not loaded";
 
-type Verdict = Result<Vec<ResultCertificate>, ResultError>;
+type CheckedCertificates = Result<Vec<ResultCertificate>, ResultError>;
 
 /// The verdicts on one task's certificates. A task can be replaced or certified again under the same index.
 struct CachedProofs {
@@ -68,7 +68,7 @@ struct CachedVerdict {
     /// Number of verifications that were started, including those that a reader has cancelled.
     attempts: AtomicU32,
     /// The verdict and its monotonic expiry time. Locked during the verification, so that concurrent readers share it.
-    verdict: tokio::sync::Mutex<Option<(Verdict, Duration)>>,
+    verdict: tokio::sync::Mutex<Option<(CheckedCertificates, Duration)>>,
 }
 
 /// Builds the results of one AVS, for all its readers.
@@ -261,7 +261,7 @@ impl ResultReader {
         cached
     }
 
-    async fn verdict(&self, task: &Task, needs_proofs: bool) -> Verdict {
+    async fn verdict(&self, task: &Task, needs_proofs: bool) -> CheckedCertificates {
         let ctx = &self.ctx;
         let cached = self.cached(task);
         let CachedVerdict { attempts, verdict } =
@@ -294,7 +294,7 @@ impl ResultReader {
         verdict
     }
 
-    async fn verify(&self, task: &Task, needs_proofs: bool) -> Verdict {
+    async fn verify(&self, task: &Task, needs_proofs: bool) -> CheckedCertificates {
         let ctx = &*self.ctx;
         let spec = &task.spec;
         let turn = async || self.verifications.acquire().await.map_err(|error| unverified(spec, error));

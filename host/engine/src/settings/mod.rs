@@ -36,7 +36,7 @@ use crate::context::claims::scope_of;
 pub use eigenshift_engine_authority::contract::ContractTerms;
 pub use eigenshift_engine_authority::pins::TermsError;
 pub use eigenshift_engine_authority::terms::Terms;
-use eigenshift_engine_reads::operator_sets::{Scope, missing_stake};
+use eigenshift_engine_reads::operator_sets::missing_stake;
 
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;

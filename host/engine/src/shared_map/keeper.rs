@@ -39,7 +39,7 @@ struct Reading {
 }
 
 #[derive(Default)]
-struct Progress {
+struct KeeperState {
     latest: Option<Reading>,
     /// Once its block is final, no reorg and no open step can need an earlier version.
     awaiting_finality: Option<Reading>,
@@ -51,7 +51,7 @@ struct Progress {
 
 pub(crate) async fn run(keeper: Arc<MapKeeper>) {
     let ctx = &keeper.ctx;
-    let mut progress = Progress::default();
+    let mut progress = KeeperState::default();
     loop {
         if let Some((store, _)) = keeper.store() {
             let problem = keeper.follow(&store, &mut progress).await.err().map(|error| printable(&error.to_string()));
@@ -68,7 +68,7 @@ pub(crate) async fn run(keeper: Arc<MapKeeper>) {
 }
 
 impl MapKeeper {
-    async fn follow(&self, store: &Arc<Store>, progress: &mut Progress) -> Result<(), MapError> {
+    async fn follow(&self, store: &Arc<Store>, progress: &mut KeeperState) -> Result<(), MapError> {
         let reading = self.read_checkpoint(progress.latest).await?;
         progress.latest = Some(reading);
         let Checkpoint { root, nextBlock: next_block, nextLog: next_log } = reading.checkpoint;
@@ -150,7 +150,7 @@ impl MapKeeper {
     }
 
     /// Removes the versions that nothing can need any more. This takes no old state, so it needs no archive endpoint.
-    async fn clean_up(&self, store: &Arc<Store>, latest: Reading, progress: &mut Progress) -> Result<(), MapError> {
+    async fn clean_up(&self, store: &Arc<Store>, latest: Reading, progress: &mut KeeperState) -> Result<(), MapError> {
         let chain = &*self.ctx.chain;
         let old = *progress.awaiting_finality.get_or_insert(latest);
         if self.ctx.now() < progress.next_clean_up {

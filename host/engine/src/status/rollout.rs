@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
+use eigenshift_types::Printable;
 use eigenshift_types::logic::{EventFilter, Subscription};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
@@ -13,10 +14,9 @@ use serde::{Deserialize, Serialize};
 /// Longer reasons are truncated for display.
 const MAX_REASON_CHARS: usize = 256;
 
-/// Prepares text from another party for a terminal: truncates it, and replaces characters that start a line or reorder one.
+/// Prepares another party's text for a terminal.
 fn printable(text: &str) -> String {
-    let is_unsafe = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().take(MAX_REASON_CHARS).map(|c| if is_unsafe(c) { ' ' } else { c }).collect()
+    Printable::Blanked.prefix(text, MAX_REASON_CHARS)
 }
 
 /// Whether a member can run a proposed bundle. The reasons are the member's own words.

@@ -8,15 +8,13 @@ use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{CollectTree, NodeId, ResponseKey, TaskIndex};
 
 use crate::context::since::Since;
-use crate::tasks::certificates::new_certificates::NewCertificates;
 
 /// Node-local inputs, in addition to the ledger.
-pub(crate) struct LocalState<'a> {
+pub(crate) struct LocalState {
     pub node: NodeId,
     pub leads: bool,
     /// Whether this node has finished its startup wait for catching up with the leader. The wait may also have timed out.
     pub caught_up: bool,
-    pub new_certificates: &'a NewCertificates,
     /// Monotonic time.
     pub now: Duration,
 }
@@ -30,7 +28,7 @@ pub(crate) struct Duties {
     /// reassigned, and the attempt's `created_at`. See `aggregate::certify`.
     pub aggregate: BTreeMap<TaskIndex, (u64, u64)>,
     /// Submit the result on chain and close the task. See `submit`.
-    pub submit: BTreeMap<TaskId, Progress>,
+    pub submit: BTreeMap<TaskId, SubmitInputs>,
     /// Track the transaction that creates a task on chain. The value is whether this node leads. See `create::planned`.
     pub follow: BTreeMap<TriggerId, bool>,
 }
@@ -47,7 +45,7 @@ pub(crate) struct Destination {
 
 /// The parts of a task that its submission depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct SubmitInputs {
     /// When this node first saw the task (monotonic). Expiry is measured from this time, so a reassignment does not extend it.
     pub since: Duration,
     assignment_epoch: u64,
@@ -58,7 +56,7 @@ pub(crate) struct Progress {
 }
 
 /// Lists this node's duties. Also updates `first_seen`, which records when this node first saw each unsettled task.
-pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since<TaskId>) -> Duties {
+pub(crate) fn next(state: &State, local: &LocalState, first_seen: &mut Since<TaskId>) -> Duties {
     first_seen.see(state.unsettled_tasks().map(Task::id), local.now);
     let is_member = state.members.contains_key(&local.node);
     let mut duties = Duties::default();
@@ -79,8 +77,9 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
         // Includes ended tasks whose receipt a majority disputes. A task with an off-chain result ends with its certificate.
         if task.submits {
             let since = first_seen.get(&task.id()).unwrap_or(local.now);
-            let certificates = task.certificates.len() + local.new_certificates.of(task).len();
-            let progress = Progress { since, assignment_epoch, certificates, intents: task.intents.len(), disputed };
+            let certificates = task.certificates.len();
+            let progress =
+                SubmitInputs { since, assignment_epoch, certificates, intents: task.intents.len(), disputed };
             duties.submit.insert(task.id(), progress);
         }
     }

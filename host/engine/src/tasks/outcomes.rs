@@ -1,17 +1,15 @@
 //! Logs and counts how each task ended and how long its steps took, so that an operator can reconstruct what happened.
 
-use eigenshift_engine_diagnosis::answers::Answers;
 use eigenshift_engine_diagnosis::causes::Cause;
-use eigenshift_engine_diagnosis::counters::{Counter, Counters, outcome_name};
+use eigenshift_engine_diagnosis::counters::outcome_name;
 use eigenshift_engine_diagnosis::findings::EndedAttempt;
-use eigenshift_engine_diagnosis::history::Sample;
 use eigenshift_engine_diagnosis::times::Times;
-use eigenshift_ledger::queue::{Closed, Closing, QuestionId, Waiting};
+use eigenshift_engine_diagnosis::{Ending, Event};
+use eigenshift_ledger::queue::{Closed, Closing, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
-use crate::health::outvoted::Outvoted;
 use crate::status::Signers;
 use crate::tasks::submit::is_disposable;
 
@@ -48,10 +46,12 @@ impl EndedTask {
         })
     }
 
-    fn report(&self, counters: &Counters, answers: &Answers, is_summarized: bool) {
+    fn report(&self, ctx: &AvsContext, is_summarized: bool) {
         let Self { index, outcome, signers, operators, signed, is_certified } = self;
         let task = *index;
-        counters.add(Counter::Task, outcome_name(outcome));
+        let has_result = matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
+            || (*is_certified && outcome.is_answered_elsewhere());
+        ctx.report(Event::Outcome { task, outcome, is_own: signed.filter(|_| has_result) });
         let own_note = match signed {
             Some(true) => "",
             Some(false) => ", but not this operator",
@@ -59,8 +59,6 @@ impl EndedTask {
         };
         match outcome {
             Outcome::Finalized { tx, .. } => {
-                // Clear any submission error: another aggregator may have succeeded.
-                answers.submitted(task, None);
                 tracing::info!(
                     task,
                     "result confirmed on chain in transaction {tx}: {signers} of {operators} operators signed{own_note}"
@@ -74,20 +72,12 @@ impl EndedTask {
             }
             Outcome::Expired => {
                 let stage = if *is_certified { "before its result was on chain" } else { "without a result" };
-                tracing::warn!(task, "expired {stage}; this operator {}", answers.get(task));
+                tracing::warn!(task, "expired {stage}; this operator {}", ctx.diagnosis.answers.get(task));
             }
             Outcome::Failed { .. } if outcome.is_answered_elsewhere() => {
-                // The revert of a second answer is no fault.
-                answers.submitted(task, None);
                 tracing::info!(task, "answered on chain by somebody else");
             }
             Outcome::Failed { reason } => tracing::warn!(task, "failed: {reason}"),
-        }
-        if let Some(signed) = signed
-            && (matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
-                || (*is_certified && outcome.is_answered_elsewhere()))
-        {
-            counters.add(Counter::OwnResponse, if *signed { "in-certificate" } else { "missed" });
         }
     }
 }
@@ -106,9 +96,9 @@ fn is_delayed(ctx: &AvsContext, state: &State, task: &Task) -> bool {
         && ctx.diagnosis.findings.call_cause(&task.trigger) == Some(Cause::Delayed)
 }
 
-/// Adds an attempt that has ended to its question's story, and to the history.
-fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, sample: &mut Sample) {
-    let Phase::Closed(outcome) = &task.phase else { return };
+/// Reports an attempt that has ended.
+fn report_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times) -> Option<Ending> {
+    let Phase::Closed(outcome) = &task.phase else { return None };
     let waiting = waiting(state, task);
     let attempt = EndedAttempt {
         number: waiting.map_or(0, |waiting| waiting.attempts),
@@ -119,22 +109,17 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
         is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
         cause: None,
     };
-    ctx.diagnosis.findings.attempt_ended(&task.trigger, attempt);
-    let is_answered = matches!(outcome, Outcome::Finalized { .. } | Outcome::Done) || outcome.is_answered_elsewhere();
-    let latency_ms = times.of(task.spec.index, ctx.now()).and_then(|times| times.ended_ms).filter(|_| is_answered);
-    if is_answered {
-        sample.latencies_ms.push(latency_ms);
+    let ending = if matches!(outcome, Outcome::Finalized { .. } | Outcome::Done) || outcome.is_answered_elsewhere() {
+        Ending::Answered { latency_ms: times.of(task.spec.index, ctx.now()).and_then(|times| times.ended_ms) }
     } else if is_delayed(ctx, state, task) {
-        ctx.counters().add(Counter::Task, "delayed");
+        Ending::Delayed
     } else {
-        sample.failures += 1;
         // A closing says whether it is a loss.
         let has_closing = is_disposable(state, task) || task.question_id().is_some();
-        sample.has_loss |= waiting.is_none() && !has_closing;
-    }
-    if waiting.is_none() {
-        ctx.diagnosis.findings.question_ended(&task.trigger, latency_ms);
-    }
+        Ending::Failed { is_loss: waiting.is_none() && !has_closing }
+    };
+    ctx.report(Event::AttemptEnded { task, attempt, ending, is_last: waiting.is_none() });
+    Some(ending)
 }
 
 /// The values of the ledger's counters up to which outcomes have been reported.
@@ -157,16 +142,7 @@ impl Outcomes {
     }
 
     /// Reports the tasks and questions that have ended since the last call.
-    pub fn report_new(
-        &mut self,
-        ctx: &AvsContext,
-        answers: &Answers,
-        outvoted: &Outvoted,
-        times: &Times,
-        count_open: impl Fn(&State) -> usize,
-    ) {
-        let mut sample = Sample::default();
-        let mut losses = Vec::new();
+    pub fn report_new(&mut self, ctx: &AvsContext, times: &Times, count_open: impl Fn(&State) -> usize) {
         let (ended, closed, retries): (Vec<EndedTask>, Vec<Closed>, Vec<_>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
@@ -184,16 +160,10 @@ impl Outcomes {
                     })
             };
             let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
-            let ended = ended.inspect(|task| {
-                record_attempt(ctx, state, task, times, &mut sample);
-                losses.extend(outvoted.loss(task, ctx.service.service_manager));
-            });
-            let ended: Vec<_> = ended
-                .filter(|task| !is_delayed(ctx, state, task))
-                .filter_map(|task| EndedTask::of(state, task, own))
-                .collect();
-            sample.backlog = count_open(state);
-            sample.activated = (self.activations != before.activations).then_some(state.bundle);
+            let ended = ended.filter(|task| report_attempt(ctx, state, task, times) != Some(Ending::Delayed));
+            let ended: Vec<_> = ended.filter_map(|task| EndedTask::of(state, task, own)).collect();
+            let activated = (self.activations != before.activations).then_some(state.bundle);
+            ctx.report(Event::Counted { open: count_open(state), activated });
             (ended, closed.collect(), retries.collect())
         });
         let done: Vec<TaskIndex> =
@@ -202,24 +172,14 @@ impl Outcomes {
         if is_summarized {
             tracing::info!(tasks = ?done, "{} results certified", done.len());
         }
-        ended.iter().rev().for_each(|ended| ended.report(ctx.counters(), answers, is_summarized));
-        for loss in losses {
-            ctx.counters().add(Counter::Outvoted, loss.kind());
-            outvoted.warn(loss, &ctx.chain.endpoints(), ctx.now());
-        }
-        // Anybody can ask an invalid question.
-        let mut closings = closed.iter().map(|closed| closed.why).chain(retries.iter().map(|(_, _, why)| *why));
-        sample.has_loss |= closings.any(|why| why.leaves_unanswered() && why != Closing::Rejected);
-        ctx.diagnosis.history.record(ctx.env.clock.unix_ms(), &sample);
+        ended.iter().rev().for_each(|ended| ended.report(ctx, is_summarized));
         for (trigger, task, why) in retries.into_iter().rev() {
-            ctx.diagnosis.findings.question_ended(&trigger, None);
+            ctx.report(Event::Closed { trigger: &trigger, why });
             let kind = if trigger.application_key().is_some() { "request" } else { "slot" };
-            ctx.counters().add(Counter::TriggerGivenUp, kind);
             tracing::warn!(task, "{kind} given up: {}", why.for_trigger());
         }
         for Closed { id, task, why } in closed.into_iter().rev() {
-            ctx.diagnosis.findings.question_ended(&id.trigger(ctx.service.chain_id), None);
-            ctx.counters().add(Counter::Question, why.name());
+            ctx.report(Event::Closed { trigger: &id.trigger(ctx.service.chain_id), why });
             if why.leaves_unanswered() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {

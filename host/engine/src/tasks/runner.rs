@@ -60,7 +60,6 @@ impl Runner {
                 node: ctx.identity.node,
                 leads: ctx.leads(),
                 caught_up: outcomes.is_some(),
-                new_certificates: &submitter.new_certificates,
                 now: ctx.now(),
             };
             let Duties { respond, aggregate, submit, follow } =
@@ -75,8 +74,7 @@ impl Runner {
             plan_workers.reconcile(&ctx.env, follow, worker(ctx, &self.plan_sender, plan_span, planned::follow));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
-                let outvoted = &responder.audit.health.outvoted;
-                outcomes.report_new(ctx, &submitter.answers, outvoted, &self.times, &self.count_open);
+                outcomes.report_new(ctx, &self.times, &self.count_open);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },

@@ -56,6 +56,7 @@ impl<Key: Ord + Clone, Value: PartialEq> Workers<Key, Value> {
                 let _guard = acquire_lock.await;
                 job.await;
             });
+            debug_assert!(!self.ending.contains_key(&key), "two workers could run at once");
             self.wanted.insert(key, Worker { value, lock, _task: AbortOnDropHandle::new(task) });
         }
     }

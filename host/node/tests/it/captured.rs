@@ -1,6 +1,6 @@
 //! Honest operators leave a cluster that still replies.
 
-use eigenshift_engine::settings::{Terms, terms_of};
+use eigenshift_engine::settings::terms_of;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::state::first_index;
 use eigenshift_node::{AvsSetup, NodeError, Phase, RecoverRequest, Recovering};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use eigenshift_chain::TransactionRequest;
 use eigenshift_ledger::command::CreateTask;
-use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Settings, State, Task, TriggerId};
 use eigenshift_node::local::setup;

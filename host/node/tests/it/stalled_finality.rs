@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use eigenshift_chain::registry::set_stakes_calldata;
 use eigenshift_engine::Timeouts;
-use eigenshift_ledger::queue::{Closing, QuestionId};
-use eigenshift_ledger::{Phase, Settings, State};
+use eigenshift_ledger::queue::Closing;
+use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_node::local::setup;
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within_long};
 use eigenshift_testing::wait::Wait;

@@ -192,7 +192,7 @@ fn the_leader_activates_a_bundle_when_enough_stake_has_it_and_its_own_trial_has_
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), Some(Action::Activate(NEW)));
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
-    let passed = LocalState { verdicts: [(NEW, Verdict::Passed)].into(), ..leading(&[OLD, NEW]) };
+    let passed = LocalState { verdicts: [(NEW, ShadowVerdict::Passed)].into(), ..leading(&[OLD, NEW]) };
     assert_eq!(leaders_action(&state, &passed), Some(Action::Activate(NEW)));
     let unapproved = LocalState { waiting: new_waits("no approval"), ..leading(&[OLD]) };
     assert!(

@@ -52,8 +52,8 @@ fn each_kind_of_work_has_its_timeout_and_its_reason() {
         let deadline = Deadline::after(work.timeout(&Timeouts::default()), Duration::ZERO);
         let at =
             |now: u64| verdict(Evidence::Outstanding(work, deadline, None), &View { now: seconds(now), ..voter() });
-        assert_eq!(at(timeout - 1), Verdict::Postpone(deadline), "{work:?}");
-        assert_eq!(at(timeout), Verdict::AccuseRecent(seconds(span), why.to_owned()));
+        assert_eq!(at(timeout - 1), Judgment::Postpone(deadline), "{work:?}");
+        assert_eq!(at(timeout), Judgment::AccuseRecent(seconds(span), why.to_owned()));
     }
 }
 
@@ -77,7 +77,7 @@ fn role_health_and_fees_decide_which_evidence_counts() {
         (overdue(event(true)), [false; 5]),
         (overdue(Work::Sweep), [true, true, true, false, false]),
     ] {
-        let counts = |view: &View| !matches!(verdict(evidence.clone(), view), Verdict::Dismiss | Verdict::Forget);
+        let counts = |view: &View| !matches!(verdict(evidence.clone(), view), Judgment::Dismiss | Judgment::Forget);
         assert_eq!(views.each_ref().map(counts), expected, "{evidence:?}");
     }
 }
@@ -88,19 +88,19 @@ fn a_long_call_postpones_an_accusation_until_it_must_have_ended() {
     let judge = |deadline: Deadline| {
         verdict(Evidence::Outstanding(event(false), deadline, calls), &View { now: deadline.at, ..voter() })
     };
-    let Verdict::Postpone(later) = judge(Deadline::after(seconds(30), Duration::ZERO)) else { panic!("not excused") };
+    let Judgment::Postpone(later) = judge(Deadline::after(seconds(30), Duration::ZERO)) else { panic!("not excused") };
     assert_eq!(later.at, seconds(50));
-    assert!(matches!(judge(later), Verdict::AccuseRecent(..)));
+    assert!(matches!(judge(later), Judgment::AccuseRecent(..)));
 }
 
 #[test]
 fn an_unverified_task_counts_after_30_seconds_unless_the_endpoint_is_behind() {
-    let accuse = || Verdict::Accuse(LEADER, "task 7 is not valid: why".to_owned());
+    let accuse = || Judgment::Accuse(LEADER, "task 7 is not valid: why".to_owned());
     for (waited, is_behind, expected) in [
         (None, None, accuse()),
-        (Some(29), None, Verdict::Dismiss),
-        (Some(30), None, Verdict::CheckEndpoint),
-        (Some(30), Some(true), Verdict::Dismiss),
+        (Some(29), None, Judgment::Dismiss),
+        (Some(30), None, Judgment::CheckEndpoint),
+        (Some(30), Some(true), Judgment::Dismiss),
         (Some(30), Some(false), accuse()),
     ] {
         let unverified_for = waited.map(seconds);
@@ -120,7 +120,7 @@ fn a_leader_has_a_minute_for_a_transfer_and_ten_minutes_or_two_intervals_for_a_t
         (false, Policy::Sticky, 0, None),
     ] {
         let after = |minutes: u64| verdict(standstill(minutes * 60, is_transfer_due, policy, slow_time), &voter());
-        assert_eq!((0..1000_u64).find(|minutes| after(*minutes) != Verdict::Dismiss), expected, "{policy:?}");
-        assert_eq!(after(1000) == Verdict::Abandon, is_transfer_due);
+        assert_eq!((0..1000_u64).find(|minutes| after(*minutes) != Judgment::Dismiss), expected, "{policy:?}");
+        assert_eq!(after(1000) == Judgment::Abandon, is_transfer_due);
     }
 }

@@ -10,6 +10,7 @@ use eigenshift_bls::Curve;
 use eigenshift_engine_diagnosis::answers::{Answer, SignedAnswer};
 use eigenshift_engine_diagnosis::causes::Cause;
 use eigenshift_engine_diagnosis::findings::{Fault, NodeReport, Report};
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_logic::observed::{ObservationRequest, SignedObservation};
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
@@ -397,11 +398,11 @@ fn refusals(lines: &mut Lines) {
     for error in [
         TriggerError::NotLeader,
         TriggerError::NoRoom(Duration::ZERO),
-        TriggerError::NotNow(reason()),
-        TriggerError::NoOperators(reason()),
-        TriggerError::NotObserved(reason()),
+        TriggerError::NotNow(Reason::plain(reason())),
+        TriggerError::NoOperators(Reason::plain(reason())),
+        TriggerError::NotObserved(Reason::plain(reason())),
         TriggerError::Observing,
-        TriggerError::Invalid("reason"),
+        TriggerError::invalid("reason"),
         TriggerError::Reverted(reason()),
     ] {
         lines.push("refusal", "trigger", error.code());

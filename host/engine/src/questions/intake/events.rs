@@ -2,36 +2,35 @@
 //! of a source chain have a [position](eigenshift_engine_reads::source_events) there.
 
 mod groups;
+mod next;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::failures::Failures;
 use eigenshift_engine_reads::confirmed::final_number;
-use eigenshift_engine_reads::event_log::{OVERLAP, PAGE_EVENTS, Pager, RESCAN, probe};
+use eigenshift_engine_reads::event_log::{FeedPager, PAGE_EVENTS, RESCAN, probe};
 use eigenshift_engine_reads::feed::{Event, Feed};
 use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_types::B256;
-use eigenshift_types::logic::{Blame, CallError};
+use eigenshift_types::logic::CallError;
 
+use self::next::{AfterAttempt, LocalView, WaitingEvent, after_attempt, is_dropped, until_next_try};
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::health::{ChainRead, Health};
 use crate::questions::backlog::Backlog;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
-use crate::questions::intake::retry_delay;
 use crate::questions::state::Report;
 use crate::questions::window::window_floor;
 use crate::questions::{Queue, cursor};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{Firing, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
-use crate::tasks::observe::schedule::MAX_GATHERS;
 use crate::tasks::sources::assess::ALREADY_ANSWERED;
 use crate::tasks::sources::feeds::feed_of;
 
@@ -39,33 +38,6 @@ use crate::tasks::sources::feeds::feed_of;
 const PRUNED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time between two attempts to give the ledger its first cursor.
 const CURSOR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a failing event is retried in memory before it is deferred.
-const LOCAL_RETRY_PERIOD: Duration = Duration::from_secs(5);
-
-/// Maximum number of events that may wait for their tasks while later events overtake them.
-const MAX_WAITING: usize = 64;
-
-/// An event whose task cannot be created now. Times are monotonic.
-struct WaitingEvent {
-    event: Event,
-    since: Duration,
-    next_try: Duration,
-    /// Why the last attempt failed. None during the first attempt.
-    why: Option<TriggerError>,
-    backoff: Backoff,
-}
-
-/// What to do after an attempt to create an event's task.
-enum NextStep {
-    /// Continue with the next event.
-    Done,
-    /// Retry after this delay. Later events may overtake this one.
-    Later(Duration, TriggerError),
-    /// The leader is gathering observations, or waits for slow reads. Events in the next blocks may overtake this one.
-    Gathering,
-    /// No event can get a task now, so suspend the scan for this long.
-    Blocked(Duration),
-}
 
 /// The leader's progress through the chain's events. A backlog stays on chain: only one page is held in memory.
 pub(crate) struct Events {
@@ -86,7 +58,7 @@ pub(crate) struct Events {
     pub waiting_for_capacity: Option<Position>,
     /// The digest of a plugin bundle, and its cached feed, if it has one for this chain.
     feed: Option<(B256, Option<Feed>)>,
-    pager: Pager,
+    pager: FeedPager,
     /// The first block that this node has not read yet.
     cursor: u64,
     /// Blocks before this one are not rescanned: they are pruned, beyond the overlap, or have too many events.
@@ -119,7 +91,7 @@ impl Events {
             withheld: None,
             waiting_for_capacity: None,
             feed: None,
-            pager: Pager::default(),
+            pager: FeedPager::default(),
             cursor: 0,
             repeat_from: 0,
             unread: VecDeque::new(),
@@ -214,7 +186,7 @@ impl Events {
             self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min),
         ));
         self.backoff.reset();
-        Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
+        Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| until_next_try(&self.waiting, ctx.now())))
     }
 
     /// Requests a rewind if an endpoint serves the skipped blocks again.
@@ -266,6 +238,7 @@ impl Events {
         }
         self.ignored.retain(|id| id.position >= from);
         self.cursor = self.cursor.max(next);
+        debug_assert!(page.events.is_sorted_by_key(|event| event.id.position), "the cursor would pass an unread event");
         self.unread = page.events.into();
         self.ahead.retain(|id| self.waiting.contains_key(id));
         Ok(page.last_block < newest)
@@ -285,20 +258,15 @@ impl Events {
         }
     }
 
-    /// Whether an event in `block` may get its task before the waiting events do.
-    fn may_overtake(&self, ctx: &AvsContext, block: u64) -> bool {
-        if observes_slowly(ctx) && ctx.ledger.read(|state| state.queue.cursor.is_some()) {
-            let capacity = ctx.active_logic().map_or(0, |logic| logic.long_call_capacity());
-            return self.waiting.len() < capacity.clamp(MAX_WAITING, MAX_GATHERS);
+    fn local_view(&self, ctx: &AvsContext) -> LocalView<'_> {
+        let is_slow = observes_slowly(ctx) && ctx.ledger.read(|state| state.queue.cursor.is_some());
+        LocalView {
+            now: ctx.now(),
+            tick: ctx.timeouts.tick,
+            waiting: &self.waiting,
+            is_queue_busy: self.queue.summary.borrow().is_busy,
+            slow_capacity: is_slow.then(|| ctx.active_logic().map_or(0, |logic| logic.long_call_capacity())),
         }
-        // The next leader rescans only `OVERLAP` blocks before the last event that has a task.
-        let would_lose =
-            |(id, waiting): (&QuestionId, &WaitingEvent)| waiting.why.is_none() && id.position.block + OVERLAP < block;
-        self.waiting.len() < MAX_WAITING && !self.waiting.iter().any(would_lose)
-    }
-
-    fn until_next_try(&self, now: Duration) -> Option<Duration> {
-        self.waiting.values().map(|waiting| waiting.next_try.saturating_sub(now)).min()
     }
 
     /// Retries the waiting events that are due. Returns a delay if no event can get a task now.
@@ -308,27 +276,27 @@ impl Events {
         for id in Vec::from_iter(due) {
             let mut waiting = self.waiting.remove(&id)?;
             let next = if !self.is_new(ctx, &id) {
-                NextStep::Done
+                AfterAttempt::Done
             } else if self.ahead.is_running(&id) {
-                NextStep::Gathering
+                AfterAttempt::Gathering
             } else {
                 self.queue.report(Report::Arriving);
                 let firing = Firing::of_event(ctx, waiting.event.clone(), self.ahead.take(id).await.flatten());
                 let created = creator.create(ctx, firing).await;
-                self.next_step(ctx, creator, &mut waiting, created).await
+                self.conclude(ctx, creator, &mut waiting, created).await
             };
             match next {
-                NextStep::Done => continue,
-                NextStep::Blocked(delay) => {
+                AfterAttempt::Done | AfterAttempt::Ignore(_) | AfterAttempt::Defer(_) => continue,
+                AfterAttempt::Blocked(delay) => {
                     self.waiting_for_capacity = Some(id.position);
                     self.waiting.insert(id, waiting);
                     return Some(delay);
                 }
-                NextStep::Later(delay, why) => {
+                AfterAttempt::Later(delay, why) => {
                     waiting.next_try = now + delay;
                     waiting.why = Some(why);
                 }
-                NextStep::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
+                AfterAttempt::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
             }
             self.waiting.insert(id, waiting);
         }
@@ -365,57 +333,40 @@ impl Events {
         Ok(())
     }
 
-    /// Handles the result of an attempt to create an event's task. There is none while the attempt goes on in the background.
-    async fn next_step(
+    /// Decides what follows an attempt to create an event's task, and records an event that is ignored or deferred.
+    async fn conclude(
         &mut self,
         ctx: &AvsContext,
         creator: &ConcurrentCreator,
         waiting: &mut WaitingEvent,
         created: Option<Result<Triggered, TriggerError>>,
-    ) -> NextStep {
+    ) -> AfterAttempt {
         let id = waiting.event.id;
-        let block = id.block();
-        let trigger = id.trigger(ctx.service.chain_id);
-        let error = match created {
-            None => return NextStep::Gathering,
-            Some(Ok(Triggered::Ignored { reason })) => {
-                tracing::debug!(%block, "event ignored: {reason}");
+        if let Some(Err(error)) = &created
+            && is_dropped(error)
+        {
+            ctx.counters().add(Counter::EventDropped, error.code());
+        }
+        let is_stalled =
+            matches!(created, Some(Err(TriggerError::NoOperators(_)))) && creator.creator.blocker().await.is_some();
+        let after = after_attempt(waiting, created, &self.local_view(ctx), is_stalled);
+        match &after {
+            AfterAttempt::Ignore(reason) => {
+                tracing::debug!(block = %id.block(), "event ignored: {reason}");
                 if reason != ALREADY_ANSWERED {
                     ctx.counters().add(Counter::EventIgnored, "ignored");
                 }
-                self.ignored.insert(id);
-                return NextStep::Done;
             }
-            Some(Ok(_)) => return NextStep::Done,
-            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => {
-                return NextStep::Blocked(ctx.timeouts.tick);
+            AfterAttempt::Defer(error) => {
+                if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = error {
+                    ctx.refusals.note(&id.trigger(ctx.service.chain_id), Some(delay), ctx.now());
+                }
+                self.queue.report(Report::Failed(id, error.reason()));
             }
-            Some(Err(TriggerError::NoOperators(_))) if creator.creator.blocker().await.is_some() => {
-                return NextStep::Blocked(ctx.timeouts.tick * 10);
-            }
-            Some(Err(error)) => error,
-        };
-        let delay = retry_delay(&error, ctx.timeouts.tick, &mut waiting.backoff);
-        // Here, `InvalidTask` can only come from the operators that were asked for observations. The voters must confirm the rejection with
-        // those operators, so the event is not dropped here.
-        let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
-        if is_dropped {
-            ctx.counters().add(Counter::EventDropped, error.code());
+            _ => return after,
         }
-        // Retry a brief failure locally, instead of deferring the question with a ledger entry.
-        let waited = ctx.now().saturating_sub(waiting.since);
-        // Many failing events must not use up the places of those that wait.
-        let may_wait = self.waiting.len() < MAX_WAITING / 2 && !matches!(error, TriggerError::NotObserved(_));
-        let is_short = |delay: &Duration| may_wait && waited + *delay < LOCAL_RETRY_PERIOD;
-        if let Some(delay) = delay.filter(is_short) {
-            return NextStep::Later(delay, error);
-        }
-        if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
-            ctx.refusals.note(&trigger, Some(delay), ctx.now());
-        }
-        self.queue.report(Report::Failed(id, error.reason()));
         self.ignored.insert(id);
-        NextStep::Done
+        after
     }
 }
 

@@ -3,7 +3,7 @@
 //! # Layout
 //! - this file: the loop.
 //! - `timers`: timers and schedules.
-//! - `events`: scans one chain for events. [`source_chains`]: a further loop for each source chain.
+//! - `events`: scans one chain for events, and does what its pure `next` decides. [`source_chains`]: a further loop for each source chain.
 //! - `concurrent`: creates tasks in the background while their observations are gathered.
 
 mod concurrent;
@@ -146,11 +146,11 @@ mod tests {
         assert_eq!(delay(wanted(30 * second)), Some(30 * second));
         assert_eq!(delay(wanted(3600 * second)), Some(MAX_RETRY_DELAY));
         assert_eq!([TriggerError::NoRoom(second), TriggerError::NotLeader].map(&mut delay), [Some(tick); 2]);
-        let busy = || TriggerError::NotNow("busy".to_owned());
+        let busy = || TriggerError::not_now("busy");
         assert_eq!(
             [busy(), busy(), busy(), busy()].map(&mut delay),
             [1, 2, 4, 4].map(|seconds| Some(second * seconds))
         );
-        assert_eq!(delay(TriggerError::Invalid("the same would fail again")), None);
+        assert_eq!(delay(TriggerError::invalid("the same would fail again")), None);
     }
 }

@@ -19,7 +19,7 @@ use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERV
 use crate::questions::intake::retry_delay;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
-use crate::tasks::sources::slots::{CLOCK_CHECK_INTERVAL, Progress, Slot, newest_slot, slot_at};
+use crate::tasks::sources::slots::{CLOCK_CHECK_INTERVAL, Slot, SlotClock, newest_slot, slot_at};
 
 /// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
 /// leader uses a slot that early.
@@ -160,7 +160,7 @@ impl Timers {
         self.wants_blocks = schedules.iter().any(counts_blocks);
         let mut delays = Vec::new();
         // Schedules go first. If capacity is short, a fast timer would otherwise take all of it.
-        let progress = Progress::read(ctx, &schedules, health.agreed_time()).await;
+        let progress = SlotClock::read(ctx, &schedules, health.agreed_time()).await;
         for schedule in &schedules {
             let next = if counts_blocks(schedule) {
                 free_blocks(ctx, health, name_of(schedule), progress.horizon(schedule)).await;

@@ -7,7 +7,7 @@ use eigenshift_chain::source::search::boundary;
 use eigenshift_chain::{Chain, Error, Header};
 use eigenshift_engine_diagnosis::tally::TallyStatus;
 use eigenshift_engine_reads::confirmed::final_number;
-use eigenshift_engine_reads::event_log::{Pager, RESCAN};
+use eigenshift_engine_reads::event_log::{FeedPager, RESCAN};
 use eigenshift_engine_reads::feed::Feed;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::logic::EventFilter;
@@ -37,7 +37,7 @@ pub(super) struct Reader {
     /// Replaces `settled` once its block is final.
     candidate: (Header, Checkpoint),
     feed: Feed,
-    pager: Pager,
+    pager: FeedPager,
 }
 
 /// The search for the first question within the response window. That may take hundreds of requests, so a retry continues it.
@@ -45,7 +45,7 @@ pub(super) struct Reader {
 pub(super) struct Search {
     /// No question of the window precedes it.
     block: u64,
-    pager: Pager,
+    pager: FeedPager,
 }
 
 impl Search {
@@ -94,7 +94,7 @@ impl Reader {
         };
         *search = Search::default();
         let candidate = (head, settled);
-        Ok(Self { contract, book: Book::new(settled), head, settled, candidate, feed, pager: Pager::default() })
+        Ok(Self { contract, book: Book::new(settled), head, settled, candidate, feed, pager: FeedPager::default() })
     }
 
     /// Reads the contract at the polled head. Returns false if it no longer has the questions that were settled.

@@ -1,6 +1,5 @@
 //! Aggregates signatures and proposes the resulting certificates to the ledger. Runs on a task's aggregator.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
@@ -8,7 +7,6 @@ use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
-use futures::FutureExt;
 use tokio::sync::{Mutex, watch};
 use tracing::Instrument;
 
@@ -16,14 +14,12 @@ use crate::context::AvsContext;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::aggregate::evidence::EvidenceStore;
 use crate::tasks::aggregate::window::policy_of;
-use crate::tasks::certificates::new_certificates::NewCertificates;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,
     pub collector: Collector,
     /// Certificates and equivocations from the aggregation service.
     pub events: Mutex<Events>,
-    pub new_certificates: Arc<NewCertificates>,
     pub evidence: Arc<EvidenceStore>,
 }
 
@@ -70,10 +66,7 @@ impl Certifier {
             match event {
                 Event::Certified(certificate) => {
                     let span = ctx.task_span(certificate.task, "aggregate");
-                    let proposing = async move {
-                        propose_certificate(&certifier, &certificate).await;
-                        certifier.new_certificates.remove(&certificate);
-                    };
+                    let proposing = async move { propose_certificate(&certifier, &certificate).await };
                     drop(ctx.spawn(proposing.instrument(span)));
                 }
                 Event::Equivocation(proof) => {
@@ -118,9 +111,9 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
 
 /// Proposes a certificate to the ledger. Retries for as long as this node aggregates the task.
 async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
-    let Certifier { ctx, collector, new_certificates, .. } = certifier;
+    let Certifier { ctx, collector, .. } = certifier;
     let mut backoff = ctx.timeouts.backoff();
-    let mut is_first_round = true;
+    let mut first_attempt = None;
     loop {
         let assignment = ctx.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
@@ -137,27 +130,15 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         if has_restarted && !collector.has_certified(certificate, assignment_epoch) {
             return;
         }
-        let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        // This node built the certificate. Cache that its signature is valid, so that the ledger does not verify it again on apply.
-        // In a later round, the index may belong to a task with other operators.
-        if std::mem::take(&mut is_first_round) {
-            ctx.ledger.mark_verified(id, certificate.clone());
-        }
         // With a short retention, a group would evict its first results before any client has seen them.
         let may_group = !needs_submission && ctx.setting(|settings| settings.retention as usize) >= 2 * MAX_GROUP_ITEMS;
         let linger = ctx.ledger.linger(0).filter(|_| may_group);
-        // The submitter's next step is to propose a transaction intent (the record of a signed transaction that is not sent yet). If the
-        // intent reaches the ledger before the certificate, the ledger refuses it and the submitter must retry. So poll the certificate's
-        // proposal once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
-        let mut proposal = pin!(ctx.ledger.propose_grouped(&command, linger));
-        let early_result = proposal.as_mut().now_or_never();
-        if needs_submission {
-            new_certificates.add(assignment_epoch, certificate);
-            ctx.ledger.notify_watchers();
-        }
-        let result = match early_result {
-            Some(result) => result,
-            None => proposal.await,
+        // In a later round, the index may belong to a task with other operators, for which nothing has verified the certificate.
+        let result = if *first_attempt.get_or_insert(id) == id {
+            ctx.ledger.propose_certificate(id, assignment_epoch, certificate, linger).await
+        } else {
+            let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
+            ctx.ledger.propose_grouped(&command, linger).await
         };
         match result {
             Ok(Some(_)) => return,

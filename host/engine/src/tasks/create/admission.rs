@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_engine_diagnosis::causes::Cause;
-use eigenshift_engine_diagnosis::reason;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_reads::operator_sets;
 use eigenshift_engine_reads::source_events::is_of_chain;
 use eigenshift_ledger::queue::{Position, QuestionId};
@@ -159,24 +159,26 @@ pub(super) fn is_previous(task: &Task, id: &TriggerId) -> bool {
 
 /// Returns a message if the current members cannot reach the stake threshold in some quorum. Only current members count, because an
 /// operator that joins later does not respond to earlier tasks.
-fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
+fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<Reason> {
     let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
     let absent =
         set.operators.iter().map(|record| record.address).filter(|account| state.member_of(*account).is_none());
     let absent: Vec<String> = absent.take(3).map(|account| account.to_string()).collect();
-    Some(reason::encode(Cause::DepartedStake, format_args!("{missing}; not members: {}", absent.join(", "))))
+    Some(Reason::new(Cause::DepartedStake, format_args!("{missing}; not members: {}", absent.join(", "))))
 }
 
 /// Returns a message if the members, or the operators among them that are `up`, cannot reach the stake threshold in some quorum.
-pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<String> {
+pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<Reason> {
     let quorums = &state.settings.as_ref()?.quorums;
     let missing_while_up = || operator_sets::missing_stake(set, quorums, up.iter().copied());
-    missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", missing_while_up()?)))
+    missing_stake(state, set, quorums)
+        .or_else(|| Some(Reason::plain(format_args!("too few operators are up: {}", missing_while_up()?))))
 }
 
 /// Returns a reason if no member can pay for a transaction. New tasks would then only fail, and fill the queue of waiting questions.
-pub(crate) fn lacks_funds(state: &State) -> Option<String> {
-    (state.deadline_ms().is_some() && nobody_can_pay(state)).then(|| "no operator can pay for a transaction".to_owned())
+pub(crate) fn lacks_funds(state: &State) -> Option<Reason> {
+    (state.deadline_ms().is_some() && nobody_can_pay(state))
+        .then(|| Reason::plain("no operator can pay for a transaction"))
 }
 
 #[cfg(test)]
@@ -258,7 +260,7 @@ mod tests {
         sim.log_as(0, &sim.remove(1));
         assert_eq!(missing(&sim), None);
         sim.log_as(0, &sim.remove(2));
-        let why = missing(&sim).unwrap_or_default();
+        let why = missing(&sim).unwrap().to_string();
         assert!(why.contains("their stake in quorum 0 is 200 of 400, and 67 % are needed"), "{why}");
     }
 }

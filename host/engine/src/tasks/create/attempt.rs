@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_logic::numbering::cluster_flag;
 use eigenshift_ledger::command::{Attempt, Command, CreateTask};
 use eigenshift_ledger::reply::CommandError;
@@ -12,7 +13,7 @@ use eigenshift_types::{BlockRef, Bytes, NodeSignature, OperatorSet, TaskIndex, T
 
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
-use super::terms::{self, Terms};
+use super::terms::{self, NoTerms, Terms};
 use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -20,8 +21,8 @@ use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::observe::parked;
 use crate::tasks::validate::view::ClusterView;
 
-fn explain(why: NoResponse) -> String {
-    RequestError::from(why).message
+fn explain(why: impl Into<NoTerms>) -> Reason {
+    why.into().into()
 }
 
 impl TaskCreator {
@@ -107,7 +108,7 @@ impl TaskCreator {
         Err(match LedgerRefusal::of(code) {
             LedgerRefusal::Contention => TriggerError::NoRoom(CAPACITY_TIMEOUT),
             LedgerRefusal::NotLeader => TriggerError::NotLeader,
-            LedgerRefusal::IndexUsed => TriggerError::Invalid(INDEX_TAKEN),
+            LedgerRefusal::IndexUsed => TriggerError::index_taken(INDEX_TAKEN),
             _ => TriggerError::not_now(&error),
         })
     }
@@ -132,7 +133,9 @@ impl TaskCreator {
             .map_err(|_| RequestError::not_now("it is busy checking other attempts"))?;
         let refuse = |why: NoResponse| RequestCode::NotApproved.error(explain(why));
         let CreateTask { trigger, spec, .. } = &attempt.create;
-        let mut own = terms::derive(self, trigger, spec.reference_block).await.map_err(refuse)?;
+        let mut own = terms::derive(self, trigger, spec.reference_block)
+            .await
+            .map_err(|why| RequestCode::NotApproved.error(explain(why)))?;
         let own_spec = &mut own.attempt.create.spec;
         if let Some(request) = own.renewable_request.take().filter(|_| spec.request != own_spec.request) {
             own_spec.request = request;

@@ -2,10 +2,11 @@
 //! group.
 
 use eigenshift_chain::Error;
-use eigenshift_engine_diagnosis::{causes, reason};
+use eigenshift_engine_diagnosis::causes;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_logic::Callbacks;
 use eigenshift_engine_logic::numbering::cluster_flag;
-use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators};
+use eigenshift_engine_reads::operator_sets::TaskOperators;
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
@@ -75,7 +76,7 @@ impl TaskCreator {
                 if LedgerRefusal::of(&code) == LedgerRefusal::InvalidOperatorSet =>
             {
                 tracing::warn!(%block, "no task can be created: {message}");
-                TriggerError::Invalid("the registry has no valid operator set at this block")
+                TriggerError::invalid("the registry has no valid operator set at this block")
             }
             error => TriggerError::not_now(error),
         })
@@ -93,7 +94,7 @@ impl TaskCreator {
     ) -> Result<Draft, TriggerError> {
         let ctx = &self.ctx;
         let header = ctx.chain.header_by_hash(block.hash).await.map_err(TriggerError::chain)?;
-        let header = header.ok_or_else(|| TriggerError::NotNow(format!("block {block} is not known")))?;
+        let header = header.ok_or_else(|| TriggerError::not_now(format_args!("block {block} is not known")))?;
         let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(TriggerError::NotLeader)?;
         if matches!(id, TriggerId::Event { .. })
             && ctx.ledger.read(|state| state.tasks.values().any(|task| task.trigger == *id))
@@ -107,7 +108,7 @@ impl TaskCreator {
             None => ctx.reads.operator_sets.for_attempt(&scope_of(&settings), &header).await,
         };
         let regular = operators.map_err(|error| match error {
-            Error::NoTable => TriggerError::NoOperators(error.to_string()),
+            Error::NoTable => TriggerError::NoOperators(Reason::plain(error)),
             // Endpoints have no common error code for pruned state.
             Error::UnknownBlock(_) | Error::Refused { .. }
                 if block.number.saturating_add(RECENT_STATE_BLOCKS) < ctx.chain.heads().borrow().block.number =>
@@ -177,8 +178,7 @@ impl TaskCreator {
         }
         let batch_size = batch_size(logic, &settings);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
-        let command =
-            replacement::creating(ctx, &self.origins, create, batch_size).await.map_err(TriggerError::not_now)?;
+        let command = replacement::creating(ctx, &self.origins, create, batch_size).await?;
         Ok(Draft { command, id: id.clone(), block, index, is_index_given: task.index.is_some(), settings })
     }
 
@@ -221,17 +221,17 @@ impl TaskCreator {
         Err(match LedgerRefusal::of(code) {
             // A malicious leader may have used the event's index for another task. The index becomes free when that task ends.
             LedgerRefusal::IndexUsed if is_event && ctx.ledger.read(|state| state.live_task(index).is_some()) => {
-                TriggerError::NotNow(reason::encode(causes::Cause::IndexTaken, message))
+                TriggerError::NotNow(Reason::new(causes::Cause::IndexTaken, message))
             }
             // The cluster assigned the index, so the next attempt takes another one.
             LedgerRefusal::IndexUsed if !is_index_given => TriggerError::not_now(&error),
             LedgerRefusal::IndexUsed if is_event => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                TriggerError::Invalid(INDEX_TAKEN)
+                TriggerError::index_taken(INDEX_TAKEN)
             }
             LedgerRefusal::IndexUsed | LedgerRefusal::InvalidTask => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log")
+                TriggerError::invalid("the plugin's task breaks a rule of the cluster; see the leader's log")
             }
             LedgerRefusal::Contention => TriggerError::NoRoom(CAPACITY_TIMEOUT),
             LedgerRefusal::NotLeader => TriggerError::NotLeader,

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use eigenshift_engine_authority::pins::RequirementError;
 use eigenshift_engine_diagnosis::causes::Cause;
-use eigenshift_engine_diagnosis::findings::{Fault, Findings, Step};
-use eigenshift_engine_diagnosis::reason;
+use eigenshift_engine_diagnosis::findings::Fault;
+use eigenshift_engine_diagnosis::reason::Reason;
+use eigenshift_engine_diagnosis::{Event, Reporter};
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
 use eigenshift_types::logic::{CallError, TransactionError};
@@ -26,23 +27,23 @@ pub enum TriggerError {
     Plugin(CallError),
     /// The chain endpoint or the cluster did not reply.
     #[error("temporarily unavailable: {0}; try again")]
-    NotNow(String),
+    NotNow(Reason),
     /// This node cannot read the chain data that a task needs.
     #[error("the leader cannot read the chain: {0}")]
     Chain(String),
     /// The members cannot reach the stake threshold, or the AVS's chain has no valid operator table.
     #[error("no task can be certified now: {0}; try again")]
-    NoOperators(String),
+    NoOperators(Reason),
     /// The operators that provided an observation in time do not reach the stake threshold, or the plugin's `combine` produced no result
     /// from the observations.
     #[error("no task was created: {0}")]
-    NotObserved(String),
+    NotObserved(Reason),
     /// The plugin's `observe` may take minutes, and the operators have not finished. The request is not stored yet.
     #[error("the operators are still observing; repeat the request with the same idempotency key within a minute")]
     Observing,
     /// The plugin cannot create tasks from this kind of trigger, or what it returned is not allowed.
     #[error("invalid trigger: {0}")]
-    Invalid(&'static str),
+    Invalid(Reason),
     /// The transaction that would create the task reverts in simulation.
     #[error("task creation reverted in simulation: {0}; fix the request, or retry if the cause is temporary")]
     Reverted(String),
@@ -85,44 +86,54 @@ impl TriggerError {
         }
     }
 
-    /// Records for the diagnosis why an attempt of `bundle` could not start, or that it has started.
-    pub(crate) fn record(error: Option<&Self>, findings: &Findings, trigger: &TriggerId, bundle: B256) {
-        let Some(error) = error else { return findings.succeeded(trigger, Step::Creation) };
+    /// Reports why an attempt of `bundle` could not start, or that it has started.
+    pub(crate) fn report(error: Option<&Self>, reporter: &Reporter, trigger: &TriggerId, bundle: B256) {
+        let Some(error) = error else { return reporter.report(Event::Started { trigger, bundle, fault: None }) };
         let cause = match error {
             Self::NotLeader | Self::NoRoom(_) | Self::Observing => return,
             Self::Plugin(error) => Cause::of_call(error),
             Self::Chain(_) => Cause::Endpoint,
             // The members report only text. These two causes are the same on all of them.
-            Self::NotObserved(_) => match findings.call_cause(trigger) {
+            Self::NotObserved(why) => why.cause().unwrap_or_else(|| match reporter.findings.call_cause(trigger) {
                 Some(own @ (Cause::SchemaMismatch | Cause::Delayed)) => own,
                 _ => Cause::PluginError,
-            },
+            }),
             Self::Reverted(_) => Cause::Revert,
             Self::Transaction(error) if error.is_operator_policy() => Cause::CannotSend,
-            Self::Transaction(_) | Self::Invalid(_) => Cause::InvalidOutput,
-            Self::NotNow(_) | Self::NoOperators(_) => Cause::Unknown,
+            Self::Transaction(_) => Cause::InvalidOutput,
+            Self::Invalid(why) => why.cause().unwrap_or(Cause::InvalidOutput),
+            Self::NotNow(why) | Self::NoOperators(why) => why.cause().unwrap_or(Cause::Unknown),
         };
-        let text = error.reason();
-        findings.failed(trigger, bundle, Step::Creation, Fault::new(reason::decode(&text).unwrap_or(cause), &text));
+        reporter.report(Event::Started { trigger, bundle, fault: Some(&Fault::new(cause, &error.reason())) });
     }
 
     /// The text for the ledger. If the error carries a cause, that comes first.
     pub(crate) fn reason(&self) -> String {
-        let detail: &str = match self {
-            Self::NotNow(why)
-            | Self::NoOperators(why)
-            | Self::NotObserved(why)
-            | Self::Plugin(CallError::InvalidTrigger(why)) => why,
-            Self::Invalid(why) => why,
+        match self {
+            Self::NotNow(why) | Self::NoOperators(why) | Self::NotObserved(why) | Self::Invalid(why)
+                if why.cause().is_some() =>
+            {
+                why.to_string()
+            }
+            Self::Plugin(error @ CallError::InvalidTrigger(why)) if Cause::of_call(error) == Cause::SchemaMismatch => {
+                why.clone()
+            }
             // The ledger truncates the text, and the plugin's own words come last.
-            Self::Plugin(CallError::InvalidTask(why)) => return format!("declined: {why}"),
-            _ => "",
-        };
-        if reason::decode(detail).is_some() { detail.to_owned() } else { self.to_string() }
+            Self::Plugin(CallError::InvalidTask(why)) => format!("declined: {why}"),
+            _ => self.to_string(),
+        }
     }
 
     pub(crate) fn not_now(error: impl std::fmt::Display) -> Self {
-        Self::NotNow(error.to_string())
+        Self::NotNow(Reason::plain(error))
+    }
+
+    pub(crate) fn invalid(why: &str) -> Self {
+        Self::Invalid(Reason::plain(why))
+    }
+
+    pub(super) fn index_taken(why: &str) -> Self {
+        Self::Invalid(Reason::new(Cause::IndexTaken, why))
     }
 
     pub(super) fn chain(error: impl std::fmt::Display) -> Self {
@@ -136,8 +147,8 @@ impl From<GatherError> for TriggerError {
             GatherError::Pending => Self::Observing,
             GatherError::QueueFull
             | GatherError::Requirement(RequirementError::Chain(_) | RequirementError::Terms(_)) => Self::not_now(error),
-            GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
-            _ => Self::NotObserved(error.to_string()),
+            GatherError::Differ(_) => Self::NotObserved(Reason::new(Cause::ResultsDiffer, error)),
+            _ => Self::NotObserved(Reason::plain(error)),
         }
     }
 }
@@ -167,5 +178,23 @@ impl LedgerRefusal {
             "invalid-operator-set" => Self::InvalidOperatorSet,
             _ => Self::Other,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_engine_diagnosis::reason;
+
+    use super::*;
+
+    #[test]
+    fn only_a_typed_cause_reaches_the_ledger() {
+        let stored = |error: TriggerError| reason::decode(&error.reason());
+        assert_eq!(stored(TriggerError::index_taken("another task has it")), Some(Cause::IndexTaken));
+        assert_eq!(stored(TriggerError::not_now("index-taken: says a member")), None);
+        assert_eq!(
+            stored(TriggerError::Plugin(CallError::InvalidTrigger("results-differ: says a plugin".into()))),
+            None
+        );
     }
 }

@@ -24,13 +24,12 @@ use std::time::Duration;
 
 use eigenshift_chain::Error;
 use eigenshift_engine_authority::origin::OriginMemory;
-use eigenshift_engine_diagnosis::{causes, reason};
+use eigenshift_engine_diagnosis::causes;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_logic::numbering::check_plugin_index;
 use eigenshift_engine_outbox::{IntentError, Outbox};
 use eigenshift_engine_reads::feed::Event;
-use eigenshift_engine_reads::operator_sets::Scope;
 use eigenshift_ledger::command::Cause;
-use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::logic::{Blame, CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, TaskIndex};
@@ -67,8 +66,8 @@ const MAX_CONCURRENT_REQUESTS: usize = 64;
 /// Maximum number of attempts that a voter checks concurrently.
 const MAX_ATTEMPT_CHECKS: usize = 32;
 
-const INDEX_TAKEN: &str = "index-taken: another task has the plugin's index; let the cluster number the tasks";
-const INDEX_RESERVED: &str = "index-taken: the plugin's index contradicts `numbering` or `first-index` in avs.toml";
+const INDEX_TAKEN: &str = "another task has the plugin's index; let the cluster number the tasks";
+const INDEX_RESERVED: &str = "the plugin's index contradicts `numbering` or `first-index` in avs.toml";
 
 /// A trigger that has fired.
 pub(crate) struct Firing {
@@ -170,7 +169,7 @@ impl TaskCreator {
     }
 
     /// If the cluster currently cannot answer any question at all, returns the reason.
-    pub(crate) async fn blocker(&self) -> Option<String> {
+    pub(crate) async fn blocker(&self) -> Option<Reason> {
         let ctx = &self.ctx;
         let up = self.ctx.reachable_operators();
         let settings_if_stake_is_low = |state: &State| {
@@ -183,7 +182,7 @@ impl TaskCreator {
         // The missing operators may have left the registry since the last task.
         match ctx.reads.operator_sets.newest(&scope_of(&ctx.ledger.read(settings_if_stake_is_low)?)).await {
             Ok(set) => ctx.ledger.read(|state| lacks_stake(state, &set, &up)),
-            Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
+            Err(error) => matches!(error, Error::NoTable).then(|| Reason::plain(error)),
         }
     }
 
@@ -199,13 +198,13 @@ impl TaskCreator {
         let asked_at = block_time(ctx, block).await.map_err(TriggerError::not_now)?;
         let now = ctx.chain.heads().borrow().timestamp;
         if ctx.ledger.read(|state| state.is_past_deadline(asked_at, now)) {
-            return Err(TriggerError::Invalid("the question's deadline has passed"));
+            return Err(TriggerError::invalid("the question's deadline has passed"));
         }
         // The leader sheds overload for all. If each operator did, they would pay for different questions.
         if ctx.is_too_late(asked_at, ctx.long_calls.unfinished().max(self.gathers.unfinished()))
             && !self.gathers.has_started(id)
         {
-            return Err(TriggerError::NotNow(reason::encode(
+            return Err(TriggerError::NotNow(Reason::new(
                 causes::Cause::Overloaded,
                 "its call would end after the deadline",
             )));
@@ -216,7 +215,7 @@ impl TaskCreator {
     /// Creates a task for an administrator. `key` is an idempotency key: a second request with the same key creates no task.
     pub async fn request(&self, key: String, payload: Bytes) -> Result<Triggered, TriggerError> {
         if self.ctx.authority.is_events_only() {
-            return Err(TriggerError::Invalid(EVENTS_ONLY));
+            return Err(TriggerError::invalid(EVENTS_ONLY));
         }
         let id = TriggerId::Request { key };
         let _permit = self.request_permits.acquire().await.map_err(|_| TriggerError::NotLeader)?;
@@ -262,7 +261,7 @@ impl TaskCreator {
     fn record(&self, id: &TriggerId, block: Option<BlockRef>, error: Option<&TriggerError>) {
         // Only an event stays open if it gets no task.
         if matches!(id, TriggerId::Event { .. }) {
-            TriggerError::record(error, &self.ctx.diagnosis.findings, id, self.ctx.ledger.read(|state| state.bundle));
+            TriggerError::report(error, &self.ctx.diagnosis, id, self.ctx.ledger.read(|state| state.bundle));
         }
         // A non-archive endpoint has no state for older blocks.
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
@@ -313,12 +312,12 @@ impl TaskCreator {
                 TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
             }
             (None, None, _) => {
-                return Err(TriggerError::Invalid("the bundle has no task-source, so only requests create tasks"));
+                return Err(TriggerError::invalid("the bundle has no task-source, so only requests create tasks"));
             }
         };
         match plan {
             TriggerPlan::Create(_) if self.ctx.authority.is_events_only() && !matches!(trigger, Trigger::Event(_)) => {
-                Err(TriggerError::Invalid(EVENTS_ONLY))
+                Err(TriggerError::invalid(EVENTS_ONLY))
             }
             TriggerPlan::Create(task) => {
                 if matches!(trigger, Trigger::Event(_)) {
@@ -326,7 +325,7 @@ impl TaskCreator {
                 }
                 if let Some(Err(error)) = task.index.map(|index| check_plugin_index(logic.as_ref(), index)) {
                     tracing::warn!("the plugin's task breaks a rule: {error}");
-                    return Err(TriggerError::Invalid(INDEX_RESERVED));
+                    return Err(TriggerError::index_taken(INDEX_RESERVED));
                 }
                 if self.ctx.ledger.read(|state| {
                     state.former_attempt(id, block.number).is_some() && !state.is_used_at(id, block.number)
@@ -338,7 +337,7 @@ impl TaskCreator {
                 Ok(Drafted::Task(Box::new(draft)))
             }
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
-                Err(TriggerError::Invalid("a transaction that creates a task must not transfer value"))
+                Err(TriggerError::invalid("a transaction that creates a task must not transfer value"))
             }
             TriggerPlan::Transact(transaction) => {
                 let cause = Cause { id: id.clone(), trigger: trigger.clone(), block };
@@ -367,7 +366,7 @@ impl TaskCreator {
         if matches!(own, Ok(Some(own)) if own.index == task.index)
             && self.ctx.chain.is_canonical(id.block()).await.map_err(TriggerError::chain)?
         {
-            return Err(TriggerError::Invalid(INDEX_TAKEN));
+            return Err(TriggerError::index_taken(INDEX_TAKEN));
         }
         Ok(())
     }
@@ -425,6 +424,8 @@ impl TaskCreator {
             return Ok(BlockRef { number, hash: head.parent });
         }
         let header = chain.header_by_number(number).await.map_err(TriggerError::chain)?;
-        header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
+        header
+            .map(|header| header.block)
+            .ok_or_else(|| TriggerError::not_now(format_args!("block {number} is not known")))
     }
 }

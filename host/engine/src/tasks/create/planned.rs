@@ -129,10 +129,10 @@ async fn advance_plan(sender: &PlanSender, plan: &PlannedTask, plan_state: &mut 
     let head = ctx.chain.heads().borrow().block.number;
     let grace = ctx.setting(|settings| settings.reassign_grace);
     let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut plan_state.waiting) {
-        Step::RecordIntent(replaced) => replaced,
-        Step::KeepPending => return Ok(outbox.ensure_sent(latest.tx).await?),
-        Step::Wait if tx_status != TxStatus::Pooled => return Ok(()),
-        Step::Wait => {
+        PlanStep::RecordIntent(replaced) => replaced,
+        PlanStep::KeepPending => return Ok(outbox.ensure_sent(latest.tx).await?),
+        PlanStep::Wait if tx_status != TxStatus::Pooled => return Ok(()),
+        PlanStep::Wait => {
             if head - first_seen(&mut plan_state.pooled, latest.tx, head).min(head)
                 < PLAN_TIMEOUT.blocks(ctx.chain.pace())
             {
@@ -141,7 +141,7 @@ async fn advance_plan(sender: &PlanSender, plan: &PlannedTask, plan_state: &mut 
             tracing::warn!(?trigger, "no task created: a former leader's transaction stays in the pool");
             return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
         }
-        Step::Close => {
+        PlanStep::Close => {
             tracing::warn!(?trigger, "no task created: none of {MAX_INTENTS} transactions was mined");
             return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
         }
@@ -210,7 +210,7 @@ async fn ask_plugin(ctx: &AvsContext, outbox: &Outbox, cause: &Cause) -> Result<
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum PlanStep {
     /// Leave the pending transaction to the outbox.
     KeepPending,
     RecordIntent(Option<ReplacedTx>),
@@ -246,21 +246,21 @@ fn next(
     known: Option<PendingTx>,
     (head, grace): (u64, u64),
     waiting: &mut Since<(B256, TxStatus)>,
-) -> Step {
+) -> PlanStep {
     let has_waited = head >= first_seen(waiting, (plan.latest.tx, tx_status), head).saturating_add(grace.max(1));
     let replaced = match (tx_status, known) {
-        (TxStatus::Own, Some(sent)) if !sent.is_stuck => return Step::KeepPending,
+        (TxStatus::Own, Some(sent)) if !sent.is_stuck => return PlanStep::KeepPending,
         (TxStatus::Own, Some(sent)) => Some(sent.replaced),
         // This node recorded it before a restart, and may not have sent it.
         (TxStatus::Own, None) => Some(ReplacedTx::unknown(plan.latest.nonce, plan.txs.len())),
         // It is mined when fees fall, and a second transaction would then create the task twice.
-        (TxStatus::Pooled, _) => return Step::Wait,
+        (TxStatus::Pooled, _) => return PlanStep::Wait,
         // Another leader's transaction may still be mined. If its nonce is used, it may already be mined without this node seeing the
         // receipt yet.
-        (TxStatus::Foreign | TxStatus::Lost, _) if !has_waited => return Step::Wait,
+        (TxStatus::Foreign | TxStatus::Lost, _) if !has_waited => return PlanStep::Wait,
         (TxStatus::Foreign | TxStatus::Lost, _) => None,
     };
-    if plan.txs.len() >= MAX_INTENTS { Step::Close } else { Step::RecordIntent(replaced) }
+    if plan.txs.len() >= MAX_INTENTS { PlanStep::Close } else { PlanStep::RecordIntent(replaced) }
 }
 
 /// Returns the receipt of any of a plan's transactions. An older transaction may have been mined instead of its replacement.
@@ -312,24 +312,24 @@ mod tests {
         let known = |replacements, is_stuck| {
             Some(PendingTx { replaced: ReplacedTx { nonce: NONCE, replacements }, is_stuck, is_queued: false })
         };
-        let replace = |replacements| Step::RecordIntent(Some(ReplacedTx { nonce: NONCE, replacements }));
+        let replace = |replacements| PlanStep::RecordIntent(Some(ReplacedTx { nonce: NONCE, replacements }));
         let own_step = |known| next(&plan, TxStatus::Own, known, (10, 5), &mut None);
-        assert_eq!([known(2, false), known(2, true)].map(own_step), [Step::KeepPending, replace(2)]);
+        assert_eq!([known(2, false), known(2, true)].map(own_step), [PlanStep::KeepPending, replace(2)]);
         assert_eq!(own_step(None), replace(1), "after a restart");
         for (tx_status, grace, end) in [(TxStatus::Foreign, 5, 15), (TxStatus::Lost, 5, 15), (TxStatus::Lost, 0, 11)] {
             let mut waiting = None;
             let steps = [10, end - 1, end].map(|head| next(&plan, tx_status, None, (head, grace), &mut waiting));
-            assert_eq!(steps, [Step::Wait, Step::Wait, Step::RecordIntent(None)]);
+            assert_eq!(steps, [PlanStep::Wait, PlanStep::Wait, PlanStep::RecordIntent(None)]);
         }
         plan.txs = vec![plan.latest.tx; MAX_INTENTS];
-        assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), Step::Close);
+        assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), PlanStep::Close);
     }
 
     #[test]
     fn no_transaction_is_sent_while_another_leaders_is_in_the_pool() {
         let mut waiting = None;
         let steps = [10, 15, 500].map(|head| next(&plan(), TxStatus::Pooled, None, (head, 5), &mut waiting));
-        assert_eq!(steps, [Step::Wait, Step::Wait, Step::Wait]);
+        assert_eq!(steps, [PlanStep::Wait, PlanStep::Wait, PlanStep::Wait]);
     }
 
     /// A transaction whose nonce is used may be mined. A second transaction would create the task twice.
@@ -338,12 +338,15 @@ mod tests {
         let mut plan = plan();
         let mut waiting = None;
         let mut at = |plan: &PlannedTask, tx_status, head| next(plan, tx_status, None, (head, 5), &mut waiting);
-        assert_eq!([10, 15].map(|head| at(&plan, TxStatus::Foreign, head)), [Step::Wait, Step::RecordIntent(None)]);
+        assert_eq!(
+            [10, 15].map(|head| at(&plan, TxStatus::Foreign, head)),
+            [PlanStep::Wait, PlanStep::RecordIntent(None)]
+        );
         plan.latest.tx = B256::repeat_byte(2);
-        assert_eq!(at(&plan, TxStatus::Foreign, 16), Step::Wait);
-        assert_eq!(at(&plan, TxStatus::Lost, 25), Step::Wait, "it is mined, and the endpoint lacks the receipt");
+        assert_eq!(at(&plan, TxStatus::Foreign, 16), PlanStep::Wait);
+        assert_eq!(at(&plan, TxStatus::Lost, 25), PlanStep::Wait, "it is mined, and the endpoint lacks the receipt");
         at(&plan, TxStatus::Own, 26);
-        assert_eq!(at(&plan, TxStatus::Lost, 40), Step::Wait, "a reorg dropped it, and it was mined again");
+        assert_eq!(at(&plan, TxStatus::Lost, 40), PlanStep::Wait, "a reorg dropped it, and it was mined again");
     }
 
     /// Another leader may record a transaction between two terms of this node. An earlier revert must not shorten that transaction's time.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use eigenshift_engine_logic::triggers::plan_trigger;
 use eigenshift_engine_logic::{Callbacks, TaskSource};
 use eigenshift_engine_reads::feed::{Event, question_of};
-use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators};
+use eigenshift_engine_reads::operator_sets::TaskOperators;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};

@@ -1,10 +1,13 @@
 //! Decides whether a new task may take the index of an event's task. The leader and the voters run the same check.
 
 use eigenshift_engine_authority::refusal::NoResponse;
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_types::NodeSignature;
 
+use super::TriggerError;
 use crate::context::AvsContext;
 use crate::context::blocks::is_far_ahead;
 use crate::peers::{approvals, messages};
@@ -18,17 +21,24 @@ pub(super) async fn creating(
     origins: &OriginChecker,
     create: CreateTask,
     batch_size: u32,
-) -> Result<Command, RequestError> {
+) -> Result<Command, TriggerError> {
     let contested = ctx.ledger.read(|state| {
         let (index, _) = state.contested_task(create.spec.index, &create.trigger)?;
         state.tasks.get(&index).cloned()
     });
     let Some(task) = contested else { return Ok(Command::creating(create, batch_size)) };
     let id = task.id();
-    let approvals =
-        approvals::collect::<messages::ApproveReplacement, RequestError>(ctx, &id, approve(ctx, origins, &task))
-            .await?;
-    Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals })
+    let own = approve(ctx, origins, &task);
+    match approvals::collect::<messages::ApproveReplacement, RequestError>(ctx, &id, own).await {
+        Ok(approvals) => Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals }),
+        Err(_) if is_genuine(ctx, origins, &task).await == Ok(true) => Err(TriggerError::NotNow(index_taken(&task))),
+        Err(error) => Err(TriggerError::not_now(error)),
+    }
+}
+
+fn index_taken(task: &Task) -> Reason {
+    let index = task.spec.index;
+    Reason::new(Cause::IndexTaken, format_args!("task {index} belongs to another event that is still on the chain"))
 }
 
 /// Approves replacing a task if a reorg has dropped its block, or if it is forged.
@@ -37,11 +47,8 @@ pub(crate) async fn approve(
     origins: &OriginChecker,
     task: &Task,
 ) -> Result<NodeSignature, RequestError> {
-    let index = task.spec.index;
     if is_genuine(ctx, origins, task).await? {
-        return Err(RequestError::not_now(format_args!(
-            "index-taken: task {index} belongs to another event that is still on the chain"
-        )));
+        return Err(RequestError::not_now(index_taken(task)));
     }
     Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &task.id()))
 }

@@ -13,11 +13,13 @@ use eigenshift_engine_authority::certificates::signers;
 use eigenshift_engine_authority::guard::locks::Question;
 use eigenshift_engine_authority::origin::TASK_MISMATCH;
 use eigenshift_engine_authority::refusal::{NoResponse, call_failed};
+use eigenshift_engine_diagnosis::causes::Cause;
+use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_engine_logic::Callbacks;
-use eigenshift_engine_logic::numbering::{check_plugin_index, may_assign};
+use eigenshift_engine_logic::numbering::{IndexError, check_plugin_index, may_assign};
 use eigenshift_engine_logic::observed::Observed;
 use eigenshift_engine_logic::triggers::{name_of, plan_trigger, schedule_of, slot_number};
-use eigenshift_engine_reads::operator_sets::{Scope, TaskOperators, missing_stake};
+use eigenshift_engine_reads::operator_sets::{TaskOperators, missing_stake};
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
@@ -33,6 +35,7 @@ use super::draft::batch_size;
 use super::standing::Poll;
 use crate::context::AvsContext;
 use crate::context::claims::scope_of;
+use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::observe::carry_over::carry_over;
 use crate::tasks::validate::check::{check_index, task_of_event};
@@ -61,7 +64,28 @@ struct Binding {
     needs_index: bool,
 }
 
-pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: BlockRef) -> Result<Terms, NoResponse> {
+/// Why a question cannot get another attempt.
+pub(super) enum NoTerms {
+    Refused(NoResponse),
+    Index(IndexError),
+}
+
+impl From<NoResponse> for NoTerms {
+    fn from(why: NoResponse) -> Self {
+        Self::Refused(why)
+    }
+}
+
+impl From<NoTerms> for Reason {
+    fn from(why: NoTerms) -> Self {
+        match why {
+            NoTerms::Refused(why) => Self::plain(RequestError::from(why)),
+            NoTerms::Index(error) => Self::new(Cause::IndexTaken, error),
+        }
+    }
+}
+
+pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: BlockRef) -> Result<Terms, NoTerms> {
     let ctx = &creator.ctx;
     let known = ctx.ledger.read(|state| {
         let former = state.former_attempt(trigger, block.number)?;
@@ -221,7 +245,7 @@ async fn choose_bundle(
     active: &dyn Callbacks,
     settings: &Settings,
     poll: &Poll,
-) -> Result<(Binding, bool), NoResponse> {
+) -> Result<(Binding, bool), NoTerms> {
     let is_certified = !old.certificates.is_empty();
     if old.spec.bundle_digest != active.bundle_digest() && (is_certified || poll.is_free() || poll.has_failed()) {
         match bind(creator, &old.trigger, FormerAttempt::of(old), spec.clone(), active, settings).await {
@@ -233,7 +257,7 @@ async fn choose_bundle(
                 }
             }
             // The active bundle has no task for the question, but the former one may still answer it.
-            Err(NoResponse::Invalid(_) | NoResponse::Final(_)) => {}
+            Err(NoTerms::Index(_) | NoTerms::Refused(NoResponse::Invalid(_) | NoResponse::Final(_))) => {}
             Err(why) => return Err(why),
         }
     }
@@ -271,11 +295,11 @@ async fn bind(
     spec: TaskSpec,
     active: &dyn Callbacks,
     settings: &Settings,
-) -> Result<Binding, NoResponse> {
+) -> Result<Binding, NoTerms> {
     let ctx = &creator.ctx;
     let new = new_task(ctx, trigger, &spec, active).await?;
     if let Some(index) = new.index {
-        check_plugin_index(active, index).map_err(NoResponse::never)?;
+        check_plugin_index(active, index).map_err(NoTerms::Index)?;
     }
     let spec = TaskSpec {
         index: new.index.unwrap_or(former.index),

@@ -13,7 +13,6 @@ use super::*;
 /// What the test's nodes know besides the ledger.
 #[derive(Default)]
 struct Nodes {
-    new_certificates: NewCertificates,
     first_seen: Since<TaskId>,
     is_starting: bool,
     second: u64,
@@ -23,8 +22,7 @@ impl Nodes {
     fn duties(&mut self, state: &State, node: NodeId) -> Duties {
         let leads = state.leader == node;
         let now = Duration::from_secs(self.second);
-        let local =
-            LocalState { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
+        let local = LocalState { node, leads, caught_up: !self.is_starting, now };
         next(state, &local, &mut self.first_seen)
     }
 }
@@ -85,7 +83,7 @@ fn reassignment_moves_the_duties_but_keeps_the_task_age() {
 }
 
 #[test]
-fn an_uncommitted_certificate_starts_submission_but_does_not_stop_responses() {
+fn a_certificate_and_an_intent_wake_their_workers() {
     let (mut sim, aggregator, _) = with_task(true);
     let mut nodes = Nodes::default();
     let id = sim.state().tasks[&0].id();
@@ -93,10 +91,7 @@ fn an_uncommitted_certificate_starts_submission_but_does_not_stop_responses() {
         let duties = nodes.duties(sim.state(), aggregator);
         (duties.respond[&id].certified.len(), duties.submit[&id].certificates, duties.submit[&id].intents)
     };
-    nodes.new_certificates.add(7, &sim.certificate(0, "k", &[0, 1, 2], 1));
-    assert_eq!(counts(&mut nodes, &sim), (0, 0, 0), "it was made under another assignment");
-    nodes.new_certificates.add(0, &sim.certificate(0, "k", &[0, 1, 2], 1));
-    assert_eq!(counts(&mut nodes, &sim), (0, 1, 0));
+    assert_eq!(counts(&mut nodes, &sim), (0, 0, 0));
     sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
     sim.log_as(0, &sim.intent(0, 3, 1));
     assert_eq!(counts(&mut nodes, &sim), (1, 1, 1));

@@ -10,7 +10,7 @@ use eigenshift_engine_reads::delegations::Purpose;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError};
-use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, TaskSpec};
+use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, Printable, TaskSpec};
 
 use crate::context::AvsContext;
 
@@ -122,9 +122,7 @@ pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeI
 
 /// Makes another member's text safe for the log.
 pub(super) fn bounded_reason(why: &str) -> String {
-    let mut letters = why.chars().filter(|letter| !letter.is_control());
-    let start: String = letters.by_ref().take(MAX_REASON_CHARS).collect();
-    if letters.next().is_some() { format!("{start}...") } else { start }
+    Printable::Blanked.excerpt(why, MAX_REASON_CHARS)
 }
 
 /// Quotes each reason once, with the nodes that gave it. Usually all give the same one.
@@ -151,7 +149,7 @@ mod tests {
         let why = CallError::Guest(format!("{:>1024}", "add the host to avs.toml")).to_string();
         assert_eq!(bounded_reason(&why), why);
         let endless = bounded_reason(&"a\n".repeat(10 * MAX_REASON_CHARS));
-        assert_eq!(endless, format!("{}...", "a".repeat(MAX_REASON_CHARS)));
+        assert_eq!(endless, format!("{}...", "a ".repeat(MAX_REASON_CHARS / 2)));
     }
 
     #[test]

@@ -99,7 +99,7 @@ impl Member {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum RoundStep {
     Wait,
     /// Unless `is_last`, further values may still make `combine` succeed.
     Combine {
@@ -151,21 +151,21 @@ impl Round<'_> {
         ends.filter(|end| *end > now).fold(now + REVIEW_INTERVAL, Duration::min)
     }
 
-    fn next_step(&mut self, now: Duration) -> Step {
+    fn next_step(&mut self, now: Duration) -> RoundStep {
         let is_awaited = now < self.deadline && self.members.values().any(|member| member.is_working(now));
         if self.reaches(Member::has_given) {
             let stays_fresh =
                 |member: &Member| matches!(member.status, Status::Given(_, until) if now + FRESHNESS_MARGIN < until);
             let is_last = !is_awaited || (self.is_slow && !self.reaches(stays_fresh));
             let has_waited = now >= *self.reached_at.get_or_insert(now) + self.wait;
-            return if is_last || has_waited { Step::Combine { is_last } } else { Step::Wait };
+            return if is_last || has_waited { RoundStep::Combine { is_last } } else { RoundStep::Wait };
         }
         let may_be_rejected = self.reaches(|member| matches!(member.status, Status::Rejects) || member.is_working(now));
         // An ordinary round hears all members: a rollback needs their failures.
         if is_awaited && (!self.is_slow || self.may_succeed(now) || (may_be_rejected && !self.is_rejected())) {
-            Step::Wait
+            RoundStep::Wait
         } else {
-            Step::Fail
+            RoundStep::Fail
         }
     }
 
@@ -300,8 +300,8 @@ pub(super) async fn poll_members(
         let step = round.next_step(now);
         next_review = round.next_review(now);
         match step {
-            Step::Fail => return Err(round.failure()),
-            Step::Combine { is_last } if is_last || has_new_values => {
+            RoundStep::Fail => return Err(round.failure()),
+            RoundStep::Combine { is_last } if is_last || has_new_values => {
                 let combined = combined_request(ctx, observer, trigger, spec, &rules, round.entries()).await;
                 let may_improve = is_slow || matches!(combined, Err(GatherError::Differ(_)));
                 if is_last || combined.is_ok() || !may_improve {
@@ -309,7 +309,7 @@ pub(super) async fn poll_members(
                 }
                 has_new_values = false;
             }
-            Step::Wait | Step::Combine { .. } => {}
+            RoundStep::Wait | RoundStep::Combine { .. } => {}
         }
     }
 }
@@ -352,7 +352,7 @@ mod tests {
         })
     }
 
-    fn steps<const N: usize>(statuses: [Status; 4], seconds: [u32; N]) -> [Step; N] {
+    fn steps<const N: usize>(statuses: [Status; 4], seconds: [u32; N]) -> [RoundStep; N] {
         with_round(statuses, |round| seconds.map(|now| round.next_step(now * SECOND)))
     }
 
@@ -360,23 +360,26 @@ mod tests {
     fn the_slowest_member_may_break_a_tie_while_the_other_values_are_fresh() {
         assert_eq!(
             steps([given(150), given(250), given(250), WORKING], [90, 91, 140]),
-            [Step::Wait, Step::Combine { is_last: false }, Step::Combine { is_last: true }]
+            [RoundStep::Wait, RoundStep::Combine { is_last: false }, RoundStep::Combine { is_last: true }]
         );
     }
 
     #[test]
     fn a_member_that_works_for_ever_is_awaited_only_if_needed_and_until_the_deadline() {
-        assert_eq!(steps([given(250), given(250), Status::Failed, WORKING], [199, 200]), [Step::Wait, Step::Fail]);
-        assert_eq!(steps([given(250), Status::Failed, Status::Failed, WORKING], [1]), [Step::Fail]);
-        assert_eq!(steps([Status::Rejects, Status::Rejects, Status::Rejects, WORKING], [1]), [Step::Fail]);
-        assert_eq!(steps([Status::Rejects, Status::Rejects, WORKING, WORKING], [1]), [Step::Wait]);
+        assert_eq!(
+            steps([given(250), given(250), Status::Failed, WORKING], [199, 200]),
+            [RoundStep::Wait, RoundStep::Fail]
+        );
+        assert_eq!(steps([given(250), Status::Failed, Status::Failed, WORKING], [1]), [RoundStep::Fail]);
+        assert_eq!(steps([Status::Rejects, Status::Rejects, Status::Rejects, WORKING], [1]), [RoundStep::Fail]);
+        assert_eq!(steps([Status::Rejects, Status::Rejects, WORKING, WORKING], [1]), [RoundStep::Wait]);
     }
 
     #[test]
     fn the_wait_ends_before_the_members_complain_about_their_unused_values() {
         let complaint_at = (150 * SECOND + VALUE_LIFETIME).saturating_sub(MAX_GATHERED_AGE);
         with_round([given(150), given(150), given(150), WORKING], |round| {
-            assert_eq!(round.next_step(complaint_at.saturating_sub(5 * SECOND)), Step::Combine { is_last: true });
+            assert_eq!(round.next_step(complaint_at.saturating_sub(5 * SECOND)), RoundStep::Combine { is_last: true });
         });
     }
 
@@ -386,7 +389,7 @@ mod tests {
             round.is_slow = false;
             round.wait = REVIEW_INTERVAL / 2;
             assert!(round.expire(SECOND).is_empty());
-            assert_eq!(round.next_step(SECOND), Step::Wait);
+            assert_eq!(round.next_step(SECOND), RoundStep::Wait);
             assert_eq!(round.next_review(SECOND), SECOND + round.wait);
         });
     }
@@ -398,7 +401,7 @@ mod tests {
         {
             with_round(statuses, |round| {
                 round.is_slow = false;
-                assert_eq!((round.load(SECOND).is_decided, round.next_step(SECOND)), (true, Step::Wait));
+                assert_eq!((round.load(SECOND).is_decided, round.next_step(SECOND)), (true, RoundStep::Wait));
             });
         }
         with_round([given(250), given(250), Status::Failed, WORKING], |round| assert!(!round.load(SECOND).is_decided));
@@ -408,7 +411,7 @@ mod tests {
     fn a_stale_value_is_requested_again() {
         with_round([given(100), given(250), WORKING, Status::Failed], |round| {
             assert_eq!(round.expire(101 * SECOND).len(), 1);
-            assert_eq!((round.entries().len(), round.next_step(101 * SECOND)), (1, Step::Wait));
+            assert_eq!((round.entries().len(), round.next_step(101 * SECOND)), (1, RoundStep::Wait));
         });
     }
 

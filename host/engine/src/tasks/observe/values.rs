@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use eigenshift_engine_authority::inquiry::Inquiry;
-use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_logic::long_calls::{CallKey, Finished, Limits, Stage};
 use eigenshift_engine_logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETIME, signed};
 use eigenshift_engine_logic::payloads::SEARCHED_BYTES;
@@ -41,14 +41,10 @@ fn record(
     query: &ObservationRequest,
     value: Result<Bytes, CallError>,
 ) -> Result<Bytes, RequestError> {
-    ctx.counters().add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
-    ctx.diagnosis.findings.called(&query.trigger, query.bundle, value.as_ref().err());
-    if value.is_err()
-        && let Some(text) = ctx.versions().types(query.bundle).request(&query.request, SEARCHED_BYTES)
-    {
-        ctx.diagnosis.findings.requests.put(query.trigger.clone(), text);
-    }
-    ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), ctx.now());
+    let error = value.as_ref().err();
+    let request = error.and_then(|_| ctx.versions().types(query.bundle).request(&query.request, SEARCHED_BYTES));
+    ctx.report(Event::Observed { trigger: &query.trigger, bundle: query.bundle, error, request: request.as_deref() });
+    ctx.refusals.note_work(query.bundle, &query.trigger, error, ctx.now());
     value.inspect_err(|error| ctx.suspect_observe(query, error)).map_err(|error| match error {
         CallError::Busy => RequestError::not_now(error),
         CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),

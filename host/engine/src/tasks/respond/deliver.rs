@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{AskError, Group, Refusal};
-use eigenshift_engine_diagnosis::answers::Answers;
-use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_env::coalescer::Coalescer;
 use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, SignedResponse, TaskIndex, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
 
 use crate::context::AvsContext;
-use crate::health::Health;
 use crate::peers::request::DecodeError;
 use crate::peers::{self, PeerError, messages};
 use crate::rpc::http::{HttpClient, PostError};
@@ -45,8 +43,6 @@ pub(crate) struct ResponseSender {
     /// Receives this operator's responses when this node is the aggregator.
     pub collector: Collector,
     pub http: HttpClient,
-    pub health: Arc<Health>,
-    pub answers: Arc<Answers>,
     pub groups: Coalescer<NodeId, ResponseEnvelope, Result<Ack, AskError>>,
 }
 
@@ -76,20 +72,18 @@ impl ResponseSender {
                 sent = self.send(task, &signed, &target) => sent,
                 Ok(_) = reassigned.wait_for(|now| now.aggregator != target.aggregator) => continue,
             };
+            let aggregator = target.aggregator;
             let delay = match sent {
                 Ok(Ack { counted: true, .. }) => {
-                    self.answers.delivered(task, None);
-                    self.health.own.lock().record_delivery(target.aggregator, true, ctx.now());
+                    ctx.report(Event::Delivered { task, aggregator, failure: None, is_reachable: true });
                     backoff.reset();
                     ctx.timeouts.resend
                 }
                 Ok(Ack { counted: false, .. }) => backoff.next_delay(),
                 Err(why) => {
-                    self.answers.delivered(task, Some(&why.to_string()));
-                    let reached = !matches!(why, DeliveryError::Unreachable { .. });
-                    self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
-                    ctx.counters().add(Counter::ResponseUndelivered, "will-retry");
-                    tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
+                    let is_reachable = !matches!(why, DeliveryError::Unreachable { .. });
+                    ctx.report(Event::Delivered { task, aggregator, failure: Some(&why.to_string()), is_reachable });
+                    tracing::debug!(task, %aggregator, "response not delivered yet: {why}");
                     backoff.next_delay()
                 }
             };
@@ -143,7 +137,7 @@ impl ResponseSender {
         };
         // Record the failure even if the fallback below succeeds. The fallback is slower, so a member that stays unreachable over its peer
         // connection must not remain an aggregator.
-        self.health.own.lock().record_delivery(target.aggregator, false, ctx.now());
+        ctx.report(Event::Unreachable { aggregator: target.aggregator });
         // A peer connection authenticates the sender. The public HTTP API does not, so the envelope must be signed.
         let envelope = envelope.signed(ctx.ledger.key());
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);

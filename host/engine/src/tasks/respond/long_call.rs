@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use eigenshift_engine_authority::refusal::{NoResponse, call_failed};
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_logic::long_calls::{CallKey, Finished, Ticket};
 use eigenshift_engine_logic::signer::SignError;
 use eigenshift_ledger::Task;
-use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
 use super::Responder;
@@ -23,7 +23,8 @@ impl Responder {
         ticket: Ticket,
         arrived: Duration,
     ) -> Result<(), NoResponse> {
-        self.answers.missing(task.spec.index, "its plugin is working on the task, or waits for a free call slot");
+        self.ctx
+            .report(Event::Working { task, what: "its plugin is working on the task, or waits for a free call slot" });
         let Finished { result, started_at, retry_at, .. } = ticket.finished().await;
         let delay = retry_at.saturating_sub(self.ctx.now());
         let error = match result {

@@ -18,10 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_engine_authority::refusal::{Blocker, NoResponse, Unsigned, call_failed};
-use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_diagnosis::causes::Cause;
-use eigenshift_engine_diagnosis::counters::Counter;
-use eigenshift_engine_diagnosis::findings::{Fault, Step};
 use eigenshift_engine_logic::Callbacks;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::command::ComplaintKind;
@@ -29,13 +27,13 @@ use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::NodeId;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{NodeId, keccak256};
 use tokio::sync::watch;
 
 use crate::bundles::Bundles;
 use crate::context::AvsContext;
-use crate::health::rules::{Evidence, Verdict};
+use crate::health::rules::{Evidence, Judgment};
 use crate::tasks::duties::Destination;
 use crate::tasks::observe::service::ObservationService;
 use crate::tasks::respond::deliver::ResponseSender;
@@ -57,7 +55,6 @@ pub(crate) struct Responder {
     pub courier: ResponseSender,
     pub bundles: Arc<Bundles>,
     pub observing: Arc<ObservationService>,
-    pub answers: Arc<Answers>,
     pub origins: Arc<OriginChecker>,
     pub audit: Arc<Audit>,
     /// Called for a question that this node's plugin considers invalid or already answered.
@@ -76,7 +73,7 @@ impl Responder {
         let arrived = ctx.now();
         let creator = ctx.ledger.read(|state| state.leader);
         let mut has_accused = false;
-        self.answers.missing(index, "its plugin has not returned a response yet");
+        ctx.report(Event::Working { task: &task, what: "its plugin has not returned a response yet" });
         let mut failures = 0;
         let mut has_repeated = false;
         let signed = loop {
@@ -126,9 +123,6 @@ impl Responder {
             self.repeats.note_success();
         }
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
-        self.answers.signed(index, &signed);
-        let fingerprint = keccak256(signed.iter().map(|response| response.digest.0).collect::<Vec<_>>().as_flattened());
-        ctx.diagnosis.findings.signed(&task.trigger, task.spec.bundle_digest, fingerprint, ctx.now());
         self.audit.signed(&task);
         let deliveries = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
         futures::future::join_all(deliveries).await;
@@ -148,11 +142,11 @@ impl Responder {
         let found =
             |is_behind| Evidence::InvalidTask { creator, task: task.spec.index, why, unverified_for, is_behind };
         let mut verdict = health.report(found(None));
-        if verdict == Verdict::CheckEndpoint {
+        if verdict == Judgment::CheckEndpoint {
             let is_behind = health.is_behind().await;
             verdict = health.report(found(Some(is_behind)));
         }
-        let Verdict::Accuse(_, evidence) = verdict else { return false };
+        let Judgment::Accuse(_, evidence) = verdict else { return false };
         complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
         true
     }
@@ -161,9 +155,9 @@ impl Responder {
     fn note_result(&self, task: &Task, error: Option<&CallError>) {
         let ctx = &self.ctx;
         let bundle = task.spec.bundle_digest;
-        ctx.diagnosis.findings.called(&task.trigger, bundle, error);
+        ctx.report(Event::Called { task, error });
         // An overloaded node has not tried yet.
-        ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
+        ctx.refusals.note_work(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
     }
 
     /// Whether giving up on this attempt may lose the question.
@@ -175,9 +169,9 @@ impl Responder {
     fn report_blocker(&self, task: &Task, blocker: Blocker) {
         let ctx = &self.ctx;
         let text = format!("{blocker}: {}", blocker.remedy(ctx.ledger.read(|state| state.bundle)));
-        self.answers.missing(task.spec.index, &text);
-        if ctx.refusals.blocked.note(task, blocker) {
-            ctx.counters().add(Counter::NoAnswer, "will-retry");
+        let is_new = ctx.refusals.blocked.note(task, blocker);
+        ctx.report(Event::Blocked { task, why: &text, is_new });
+        if is_new {
             tracing::warn!(task = task.spec.index, "no response: {text}");
         }
     }
@@ -192,8 +186,7 @@ impl Responder {
         if is_past_deadline(ctx, task) {
             return Err(NoResponse::never("the question's deadline has passed"));
         }
-        let note =
-            |error: &CallError| ctx.diagnosis.findings.called(&task.trigger, task.spec.bundle_digest, Some(error));
+        let note = |error: &CallError| ctx.report(Event::Called { task, error: Some(error) });
         if is_answered(logic, &ctx.task(&task.spec), head.block).await.inspect_err(note).map_err(call_failed)? {
             (self.suggest_closing)(id);
             return Err(NoResponse::Answered);
@@ -229,9 +222,7 @@ impl Responder {
             NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
         };
         let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
-        ctx.counters().add(Counter::NoAnswer, if is_final { "given-up" } else { "will-retry" });
-        self.answers.missing(index, &text);
-        ctx.diagnosis.findings.failed(&task.trigger, bundle, Step::Check, Fault::new(cause, &text));
+        ctx.report(Event::NoResponse { task, cause, why: &text, is_final });
         if should_warn {
             tracing::warn!(task = index, "no response: {text}");
         } else {

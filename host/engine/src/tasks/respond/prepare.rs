@@ -2,7 +2,7 @@
 
 use eigenshift_engine_authority::attempt::{Action, Attempt, Repeat, Signed};
 use eigenshift_engine_authority::refusal::{Blocker, NoResponse, Unsigned};
-use eigenshift_engine_diagnosis::findings::Step;
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_logic::signer::SignError;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
@@ -57,6 +57,7 @@ impl Responder {
             ctx.refusals.blocked.clear(task.spec.index);
         }
         attempt.trace(&signed, has_lost_guard);
+        ctx.report(Event::Signed { task, responses: &signed.0, is_new: attempt.action() == Action::Answer });
         Ok(signed.0)
     }
 
@@ -110,7 +111,7 @@ impl Responder {
             checked => checked?,
         };
         is_open.transpose()?;
-        ctx.diagnosis.findings.succeeded(&task.trigger, Step::Check);
+        ctx.report(Event::Checked { task });
         let is_long = Attempt::needs_long_call(logic.as_ref());
         let time_left = || ctx.time_left(&task.trigger, task.spec.reference_time);
         let draft = warrant.only(certified).answer(&ctx.long_calls, time_left).await.map_err(Unsigned::Pending)?;
@@ -137,7 +138,6 @@ impl Responder {
         let signed = signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error))?;
         for response in &signed.0 {
             self.audit.own_responses.add(task.id(), response);
-            self.audit.health.outvoted.note_computed(task, response);
         }
         Ok(signed)
     }

@@ -1,6 +1,5 @@
 //! What this operator's signing guard allows for a question's next attempt.
 
-use eigenshift_engine_authority::guard::locks::Question;
 use eigenshift_engine_authority::guard::{GuardError, Owner};
 use eigenshift_ledger::{Member, State, Task};
 use eigenshift_types::{B256, Certificate, NodeId};

@@ -87,7 +87,7 @@ pub(crate) async fn needs_no_plan(ctx: &AvsContext, cause: &Cause) -> bool {
 
 /// How far time and chain have advanced, as this node sees them.
 #[derive(Clone, Copy)]
-pub(crate) struct Progress {
+pub(crate) struct SlotClock {
     /// None while the members' clocks disagree.
     pub unix_ms: Option<u64>,
     pub head: u64,
@@ -96,7 +96,7 @@ pub(crate) struct Progress {
     pub ready_block: Option<u64>,
 }
 
-impl Progress {
+impl SlotClock {
     /// Queries the endpoint only if a block schedule waits for finality.
     pub async fn read(ctx: &AvsContext, schedules: &[Schedule], unix_ms: Option<u64>) -> Self {
         let head = ctx.chain.heads().borrow().block.number;
@@ -195,7 +195,7 @@ mod tests {
         let newest_slots =
             used.iter().map(|start| TriggerId::Timer { name: "job".to_owned(), start: *start }).collect();
         let state = State { newest_slots, ..Sim::with(|_| {}).state().clone() };
-        Progress { unix_ms: Some(unix_ms), head, pace: None, ready_block: head.checked_sub(2) }
+        SlotClock { unix_ms: Some(unix_ms), head, pace: None, ready_block: head.checked_sub(2) }
             .due_slot(&state, schedule)
     }
 
@@ -224,7 +224,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, false));
         let mut state = sim.state().clone();
         state.tasks.get_mut(&0).unwrap().trigger = TriggerId::Timer { name: "job".to_owned(), start: TODAY };
-        let noon = Progress { unix_ms: Some(TODAY + DAY_MS / 2), head: 0, pace: None, ready_block: None };
+        let noon = SlotClock { unix_ms: Some(TODAY + DAY_MS / 2), head: 0, pace: None, ready_block: None };
         assert_eq!(noon.due_slot(&state, &daily()).map(|slot| slot.start), Some(TODAY));
     }
 

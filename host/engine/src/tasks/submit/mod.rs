@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Error, SignedTransaction, revert};
-use eigenshift_engine_diagnosis::answers::Answers;
+use eigenshift_engine_diagnosis::Event;
 use eigenshift_engine_diagnosis::causes::Cause;
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::failures::Failures;
-use eigenshift_engine_diagnosis::findings::{self, Fault};
+use eigenshift_engine_diagnosis::findings::Fault;
 use eigenshift_engine_logic::catch_panic;
 use eigenshift_engine_outbox::spending::PaymentError;
-use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, TxStatus, Unpaid};
+use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, Unpaid};
 use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
@@ -31,19 +31,16 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
 use crate::peers::approvals;
-use crate::tasks::certificates::new_certificates::NewCertificates;
+use crate::replication::uncommitted::Watch;
 use crate::tasks::certificates::proofs::certificates;
-use crate::tasks::duties::Progress;
+use crate::tasks::duties::SubmitInputs;
 use crate::tasks::errors::{StepError, SubmitError};
 use crate::tasks::sources::assess::is_past_deadline;
 use crate::tasks::submit::batch::{Batcher, Fallback};
 use crate::tasks::submit::submission::{
-    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, may_join_batch,
-    next, step_after_offer, step_after_revert,
+    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, SubmissionState, SubmitStep, WakeUp, next,
+    note_unaffordable, own_view, step_after_offer, step_after_revert,
 };
-
-/// Ethereum's, which is the longest among the supported chains.
-const MAX_BLOCK_TIME: Duration = Duration::from_secs(12);
 
 /// Whether another attempt follows if this one ends without a result.
 pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
@@ -57,12 +54,8 @@ pub(crate) fn is_outdated(ctx: &AvsContext, task: &Task) -> bool {
     ctx.ledger.read(|state| task.is_live() && task.spec.bundle_digest != state.bundle && is_disposable(state, task))
 }
 
-/// Whether the next block will come after the question's deadline. A transaction would then pass estimation, and revert.
-async fn is_last_block(ctx: &AvsContext, task: &Task) -> bool {
-    let Some(left) = ctx.time_left(&task.trigger, task.spec.reference_time).filter(|left| *left < MAX_BLOCK_TIME)
-    else {
-        return false;
-    };
+/// Whether the next block will take longer than the time that is `left`.
+async fn is_last_block(ctx: &AvsContext, left: Duration) -> bool {
     let head = *ctx.chain.heads().borrow();
     let parent = ctx.chain.header_by_hash(head.parent).await.ok().flatten();
     parent.is_some_and(|parent| head.timestamp.saturating_sub(parent.timestamp) > left.as_secs())
@@ -72,28 +65,24 @@ pub(crate) struct Submitter {
     pub ctx: Arc<AvsContext>,
     pub outbox: Arc<Outbox>,
     pub batcher: Arc<Batcher>,
-    pub new_certificates: Arc<NewCertificates>,
-    pub answers: Arc<Answers>,
     /// Held by the task whose transaction competes with a pooled one of another operator.
     pub contest: Mutex<()>,
 }
 
 impl Submitter {
     /// Executes the steps from [`next`] until the task is settled or reassigned.
-    pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, progress: watch::Receiver<Progress>) {
-        let Self { ctx, outbox, batcher, new_certificates, answers, contest } = &*self;
+    pub(crate) async fn submit(self: Arc<Self>, id: TaskId, progress: watch::Receiver<SubmitInputs>) {
+        let Self { ctx, outbox, batcher, contest } = &*self;
         let since = progress.borrow().since;
         let state = SubmissionState::default();
         Submission {
             ctx,
             outbox,
             batcher,
-            new_certificates,
-            answers,
             contest,
             turn: None,
             has_pending: false,
-            index,
+            index: id.0,
             since,
             state,
             call: None,
@@ -101,7 +90,7 @@ impl Submitter {
             irreplaceable_batch: None,
             is_stuck: false,
         }
-        .work(progress)
+        .work(progress, ctx.ledger.uncommitted(id))
         .await;
     }
 }
@@ -110,8 +99,6 @@ struct Submission<'a> {
     ctx: &'a Arc<AvsContext>,
     outbox: &'a Arc<Outbox>,
     batcher: &'a Arc<Batcher>,
-    new_certificates: &'a NewCertificates,
-    answers: &'a Answers,
     contest: &'a Mutex<()>,
     turn: Option<MutexGuard<'a, ()>>,
     /// Whether the last steps left a transaction of this node pending.
@@ -130,7 +117,7 @@ struct Submission<'a> {
 }
 
 impl Submission<'_> {
-    async fn work(mut self, mut progress: watch::Receiver<Progress>) {
+    async fn work(mut self, mut progress: watch::Receiver<SubmitInputs>, mut uncommitted: Watch) {
         let mut backoff = self.ctx.timeouts.backoff();
         let mut failures = Failures::new(Counter::SubmissionFailure, "task not ended yet").of_task(self.index);
         let mut heads = self.ctx.chain.heads();
@@ -138,7 +125,7 @@ impl Submission<'_> {
             heads.mark_unchanged();
             let node = self.ctx.identity.node;
             let task = self.ctx.ledger.read(|ledger| ledger.tasks.get(&self.index).cloned());
-            let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
+            let Some(task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
                 self.turn = None;
                 // The task may be reassigned away and back before the runner notices. The runner then starts no new worker, so this worker
                 // must keep running.
@@ -147,23 +134,14 @@ impl Submission<'_> {
                 }
                 continue;
             };
-            let new = self.new_certificates.of(&task);
-            // Siblings may appear until the first certificate does.
-            let is_certified = !(new.is_empty() && task.certificates.is_empty());
-            if is_certified && may_join_batch(&task, &self.state) && self.batcher.is_lone(&task) {
-                self.state.goes_alone = true;
-            }
-            // The ledger would refuse a whole batch because of one uncommitted certificate.
-            if !may_join_batch(&task, &self.state) {
-                task.certificates.extend(new.into_iter().map(|certificate| (certificate.key.clone(), certificate)));
-            }
-            // `next` tracks only the last intent (the ledger's record of a signed transaction, written before the transaction is sent). If
-            // the task was reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded
-            // intents since. Otherwise this node would pay for a second transaction.
-            if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.has_signed(intent.tx)) {
-                let own = task.intents.remove(own);
-                task.intents.push(own);
-            }
+            let own = uncommitted.own(&task);
+            let task = own_view(
+                task,
+                own,
+                |task| self.batcher.is_lone(task),
+                |tx| self.outbox.has_signed(tx),
+                &mut self.state,
+            );
             let next = self.run_steps(&task).await;
             if !std::mem::take(&mut self.has_pending) {
                 self.turn = None;
@@ -194,6 +172,7 @@ impl Submission<'_> {
                     Ok(()) => backoff.reset(),
                     Err(_) => return,
                 },
+                () = uncommitted.changed() => backoff.reset(),
                 Ok(()) = heads.changed(), if wakes_on_block => {}
                 () = self.ctx.env.clock.sleep(delay) => {}
             }
@@ -202,8 +181,7 @@ impl Submission<'_> {
 
     /// Records why the answer is not sent, for the diagnosis.
     fn note_fault(&self, task: &Task, cause: Cause, why: impl ToString) {
-        let fault = Fault::new(cause, &why.to_string());
-        self.ctx.diagnosis.findings.failed(&task.trigger, task.spec.bundle_digest, findings::Step::Submission, fault);
+        self.ctx.report(Event::NotSubmitted { task, fault: Some(&Fault::new(cause, &why.to_string())), refusal: None });
     }
 
     /// Ends an attempt that a former bundle cannot submit. The next one keeps its certificates and intents.
@@ -225,48 +203,38 @@ impl Submission<'_> {
         let mut step = next(task, &self.local_view(task), &results, &mut self.state);
         loop {
             step = match step {
-                Step::Read(query) => {
+                SubmitStep::Read(query) => {
                     self.run_query(task, query, &mut results).await?;
                     next(task, &self.local_view(task), &results, &mut self.state)
                 }
-                Step::RecordIntent { replaced: None, .. } | Step::Offer
-                    if task.is_live() && is_past_deadline(self.ctx, task) =>
-                {
-                    Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
-                }
-                Step::RecordIntent { replaced: None, .. } if task.is_live() && is_last_block(self.ctx, task).await => {
-                    Step::Wait(WakeUp::Block)
-                }
-                Step::RecordIntent { replaced: None, .. } | Step::Offer if self.outbox.is_budget_spent(task) => {
+                SubmitStep::GiveUp => {
                     let reason = "its transactions pass estimation, but have no effect on chain";
                     self.note_fault(task, Cause::Revert, reason);
-                    Step::Close(Outcome::Failed { reason: reason.to_owned() })
+                    SubmitStep::Close(Outcome::Failed { reason: reason.to_owned() })
                 }
-                Step::RecordIntent { replaced, same_call } => {
+                SubmitStep::RecordIntent { replaced, same_call } => {
+                    debug_assert!(!task.certificates.is_empty() || task.phase != Phase::Open);
                     let step = self.record_and_send(task, replaced, same_call).await;
-                    // Fees that this node cannot pay also keep the pooled transaction out, so its grace period has not begun.
-                    if results.tx_status == Some(TxStatus::Pooled)
-                        && matches!(&step, Err(SubmitError::Intent(error)) if error.is_unaffordable())
-                    {
-                        self.state.foreign_since = None;
+                    if matches!(&step, Err(SubmitError::Intent(error)) if error.is_unaffordable()) {
+                        note_unaffordable(&results, &mut self.state);
                     }
                     step?
                 }
-                Step::Offer => step_after_offer(task, self.batcher.offer(task).await, &mut self.state),
-                Step::KeepPending => {
+                SubmitStep::Offer => step_after_offer(task, self.batcher.offer(task).await, &mut self.state),
+                SubmitStep::KeepPending => {
                     self.has_pending = true;
                     if let Some(latest) = task.intents.last() {
                         self.outbox.ensure_sent(latest.tx).await?;
                     }
-                    Step::Wait(WakeUp::Block)
+                    SubmitStep::Wait(WakeUp::Block)
                 }
                 // If the task was already closed but its receipt is disputed, this replaces the earlier outcome.
-                Step::Close(outcome) => {
+                SubmitStep::Close(outcome) => {
                     let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
                     approvals::propose_task_end(self.ctx, command).await.map_err(StepError::Cluster)?;
-                    Step::Wait(WakeUp::Retry)
+                    SubmitStep::Wait(WakeUp::Retry)
                 }
-                Step::Wait(wake_up) => return Ok(wake_up),
+                SubmitStep::Wait(wake_up) => return Ok(wake_up),
             };
         }
     }
@@ -314,6 +282,9 @@ impl Submission<'_> {
                     .pending_tx(latest.tx)
                     .filter(|pending| !(pending.is_stuck && self.irreplaceable_batch == Some(latest.tx)))
             }),
+            is_past_deadline: is_past_deadline(ctx, task),
+            time_left: ctx.time_left(&task.trigger, task.spec.reference_time),
+            is_budget_spent: self.outbox.is_budget_spent(task),
             shares_nonce_with_lower_task: self.tasks_with_same_nonce(task).iter().any(|(index, _)| *index < self.index),
         }
     }
@@ -357,6 +328,7 @@ impl Submission<'_> {
                     BlockStatus::Reorged
                 });
             }
+            Query::LastBlock(left) => results.is_last_block = Some(is_last_block(ctx, left).await),
             Query::Turn => {
                 self.turn = self.turn.take().or_else(|| self.contest.try_lock().ok());
                 results.has_turn = Some(self.turn.is_some());
@@ -403,7 +375,7 @@ impl Submission<'_> {
         task: &Task,
         replaced: Option<ReplacedTx>,
         same_call: bool,
-    ) -> Result<Step, SubmitError> {
+    ) -> Result<SubmitStep, SubmitError> {
         let previous_call = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
         let call = previous_call.or(self.call.take()).ok_or(SubmitError::NoCall)?;
         let index = self.index;
@@ -413,13 +385,12 @@ impl Submission<'_> {
             Ok(_) => {
                 self.has_pending = true;
                 self.state.reverted_since = None;
-                self.answers.submitted(index, None);
-                self.ctx.diagnosis.findings.succeeded(&task.trigger, findings::Step::Submission);
-                Ok(Step::Wait(WakeUp::Block))
+                self.ctx.report(Event::Submitted { task });
+                Ok(SubmitStep::Wait(WakeUp::Block))
             }
             Err(error) if is_batch && !error.is_transient() => {
                 self.irreplaceable_batch = task.intents.last().map(|latest| latest.tx);
-                Ok(Step::Wait(WakeUp::Retry))
+                Ok(SubmitStep::Wait(WakeUp::Retry))
             }
             Err(IntentError::Chain(Error::Reverted(data))) => {
                 let why = self
@@ -430,8 +401,9 @@ impl Submission<'_> {
                 // Report the revert only while the task is open. After that, a revert can also mean that the recorded transaction has
                 // already submitted the result.
                 if task.phase == Phase::Open {
-                    self.answers.submitted(index, Some(&format!("the contract refuses the result: {why}")));
-                    self.note_fault(task, Cause::Revert, &why);
+                    let fault = Fault::new(Cause::Revert, &why);
+                    let refusal = format!("the contract refuses the result: {why}");
+                    self.ctx.report(Event::NotSubmitted { task, fault: Some(&fault), refusal: Some(&refusal) });
                 }
                 // By the second revert, the rules have checked that the contract has no answer.
                 self.is_stuck = task.phase == Phase::Open && self.state.reverted_since.is_some();
@@ -443,12 +415,9 @@ impl Submission<'_> {
                     IntentError::Chain(error) => PaymentError::of(error),
                     IntentError::Ledger(_) | IntentError::TooMuchGas(_) => None,
                 };
-                if let Some(why) = unpaid.map(Unpaid::Payment) {
-                    self.note_fault(task, why.cause(), &why);
-                }
-                if error.is_unaffordable() {
-                    self.answers.submitted(index, Some(&format!("it cannot pay for the transaction: {error}")));
-                }
+                let fault = unpaid.map(Unpaid::Payment).map(|why| Fault::new(why.cause(), &why.to_string()));
+                let refusal = error.is_unaffordable().then(|| format!("it cannot pay for the transaction: {error}"));
+                self.ctx.report(Event::NotSubmitted { task, fault: fault.as_ref(), refusal: refusal.as_deref() });
                 Err(error.into())
             }
         }

@@ -28,7 +28,7 @@ use crate::health::rules::{self, Evidence, Work};
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::standing::is_signed;
-use crate::tasks::sources::slots::{Progress, Slot, needs_no_plan, newest_slot, slot_at};
+use crate::tasks::sources::slots::{Slot, SlotClock, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
 /// Maximum number of tasks watched at a time.
@@ -75,14 +75,14 @@ impl WatchedSchedule {
 
 /// What the ledger says about a watched task.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum WatchedOutcome {
     /// The task has a result, or the voters have agreed that it cannot get one.
     Settled,
     /// Only the contract can tell whether the task has a result.
     Unknown,
 }
 
-fn verdict(task: &Task, invalid_in_epoch: Option<u64>) -> Verdict {
+fn verdict(task: &Task, invalid_in_epoch: Option<u64>) -> WatchedOutcome {
     let is_settled = match task.phase {
         Phase::Closed(Outcome::Done | Outcome::Finalized { .. }) => {
             !task.disputed && invalid_in_epoch != Some(task.assignment_epoch)
@@ -90,7 +90,7 @@ fn verdict(task: &Task, invalid_in_epoch: Option<u64>) -> Verdict {
         Phase::Closed(Outcome::Failed { .. }) => true,
         _ => false,
     };
-    if is_settled { Verdict::Settled } else { Verdict::Unknown }
+    if is_settled { WatchedOutcome::Settled } else { WatchedOutcome::Unknown }
 }
 
 pub(crate) struct Audit {
@@ -194,7 +194,7 @@ impl Audit {
     /// Reports outstanding work, and returns its next deadline.
     pub(super) fn report(&self, work: Work<'_>, deadline: Deadline, calls: Option<(Excuse, Duration)>) -> Deadline {
         match self.health.report(Evidence::Outstanding(work, deadline, calls)) {
-            rules::Verdict::Postpone(later) => later,
+            rules::Judgment::Postpone(later) => later,
             _ => deadline.next(self.ctx.now()),
         }
     }
@@ -237,7 +237,7 @@ impl Audit {
         for (id, watched) in due {
             let unknown = |state: &State| {
                 let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-                (verdict(task, watched.invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
+                (verdict(task, watched.invalid_in_epoch) == WatchedOutcome::Unknown).then(|| task.clone())
             };
             let Some(task) = ctx.ledger.read(unknown) else { continue };
             if !self.lacks_result(&task).await {
@@ -339,7 +339,7 @@ impl Audit {
             before.retain(|_, watched| watched.deadline.is_some());
         }
         let schedules = source.schedules();
-        let progress = Progress::read(ctx, &schedules, self.health.agreed_time()).await;
+        let progress = SlotClock::read(ctx, &schedules, self.health.agreed_time()).await;
         for schedule in &schedules {
             let (due, last_used) =
                 ctx.ledger.read(|state| (progress.due_slot(state, schedule), progress.last_used(state, schedule)));
@@ -461,7 +461,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, true));
         let is_settled = |outcome, invalid_in_epoch| {
             let task = Task { phase: Phase::Closed(outcome), ..sim.state().tasks[&0].clone() };
-            verdict(&task, invalid_in_epoch) == Verdict::Settled
+            verdict(&task, invalid_in_epoch) == WatchedOutcome::Settled
         };
         let finalized = || Outcome::Finalized { tx: B256::ZERO, block: block(1) };
         assert_eq!(

@@ -40,7 +40,7 @@ use crate::tasks::validate::check::{check_index, check_operator_set};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
-use crate::tasks::verify::progress::Progress;
+use crate::tasks::verify::progress::VerifiedEnds;
 
 /// Number of blocks after a receipt's block that this node waits before it complains that the receipt is missing.
 const RECEIPT_GRACE_BLOCKS: u64 = 2;
@@ -152,7 +152,7 @@ pub(crate) struct Verifier<'a> {
     audit: &'a Arc<Audit>,
     origins: &'a Arc<OriginChecker>,
     checked: CheckedEntries,
-    progress: Progress,
+    progress: VerifiedEnds,
     /// Digests of operator sets that this node has verified through its own RPC endpoint.
     genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
@@ -165,7 +165,7 @@ impl<'a> Verifier<'a> {
             audit,
             origins,
             checked: ctx.ledger.read(CheckedEntries::all_of),
-            progress: Progress::default(),
+            progress: VerifiedEnds::default(),
             genuine_sets: Arc::default(),
         }
     }

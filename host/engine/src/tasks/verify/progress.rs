@@ -24,7 +24,7 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(600);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct VerifiedEnds {
     /// Each check that began since the last report holds a receiver.
     checks: watch::Sender<()>,
     report: Option<JoinHandle<Option<()>>>,
@@ -32,7 +32,7 @@ pub(super) struct Progress {
     next_crowding_check: Duration,
 }
 
-impl Progress {
+impl VerifiedEnds {
     /// Runs a check of `task`, which returns whether it has found a fault.
     pub fn spawn(&self, audit: &Arc<Audit>, task: &Task, check: impl Future<Output = bool> + Send + 'static) {
         let running = self.checks.subscribe();

@@ -5,9 +5,9 @@ use std::time::Duration;
 use eigenshift_engine_reads::feed::Event;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::group::MAX_GROUP_COMMANDS;
-use eigenshift_ledger::queue::QuestionId;
 
-use super::{Events, NextStep, WaitingEvent};
+use super::Events;
+use super::next::{Action, AfterAttempt, MAX_BATCH, MAX_DELAY, OpenGroup, WaitingEvent, next};
 use crate::context::AvsContext;
 use crate::questions::intake::MAX_RETRY_DELAY;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
@@ -17,10 +17,6 @@ use crate::tasks::create::draft::{Draft, Drafted};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{Firing, TriggerError};
 
-/// Maximum number of events handled before the loop checks the timers again.
-const MAX_BATCH: usize = 256;
-/// How long the other events wait for one whose reads are slow, and how long a group stays open.
-const MAX_DELAY: Duration = Duration::from_millis(250);
 /// Admission does not see drafts, so a group leaves the capacity that it may reserve: for a retry and for a slot.
 const RESERVED_TASKS: usize = 2;
 
@@ -39,10 +35,12 @@ impl Group {
         Self { drafts: Vec::new(), max_drafts, handled }
     }
 
-    /// Whether the event may join. Another block may have another operator set, and the ledger drops one that no task uses yet.
-    fn takes(&self, id: &QuestionId, now: Duration) -> bool {
-        self.drafts.first().is_none_or(|(first, _)| {
-            self.drafts.len() < self.max_drafts && first.event.id.block() == id.block() && now < first.since + MAX_DELAY
+    fn open(&self) -> Option<OpenGroup> {
+        let (first, _) = self.drafts.first()?;
+        Some(OpenGroup {
+            block: first.event.id.block(),
+            since: first.since,
+            is_full: self.drafts.len() >= self.max_drafts,
         })
     }
 }
@@ -77,16 +75,14 @@ impl Events {
                 self.unread.pop_front();
                 continue;
             }
-            if !group.takes(&id, ctx.now()) {
-                return None;
-            }
-            if group.handled >= MAX_BATCH {
-                return Some(Duration::ZERO);
-            }
-            if self.queue.summary.borrow().is_busy || !self.may_overtake(ctx, id.position.block) {
-                self.establish_cursor(ctx).await;
-                let next_try = self.until_next_try(ctx.now());
-                return Some(next_try.map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)));
+            match next(&id, &self.local_view(ctx), group.open(), group.handled) {
+                Action::Draft => {}
+                Action::Propose => return None,
+                Action::Yield => return Some(Duration::ZERO),
+                Action::Wait(delay) => {
+                    self.establish_cursor(ctx).await;
+                    return Some(delay);
+                }
             }
             self.queue.report(Report::Arriving);
             let prepared = ctx.env.timeout(MAX_DELAY, self.ahead.take(id)).await;
@@ -112,11 +108,11 @@ impl Events {
                         Err(error) => Some(Err(error)),
                     },
                 };
-            let next = self.next_step(ctx, creator, &mut waiting, created).await;
-            if matches!(next, NextStep::Done) {
+            let after = self.conclude(ctx, creator, &mut waiting, created).await;
+            if matches!(after, AfterAttempt::Done | AfterAttempt::Ignore(_) | AfterAttempt::Defer(_)) {
                 self.read_ahead(ctx, creator, group.drafts.len());
             }
-            if let Some(delay) = self.follow(ctx, waiting, next) {
+            if let Some(delay) = self.follow(ctx, waiting, after) {
                 return Some(delay);
             }
         }
@@ -130,30 +126,34 @@ impl Events {
             let rest = self.unread.iter().take_while(|event| event.id.block() == first.event.id.block());
             rest.take(MAX_GROUP_COMMANDS).for_each(|event| ctx.reads.events.note_seen(event.id));
         }
+        debug_assert!(
+            group.drafts.is_sorted_by_key(|(waiting, _)| waiting.event.id.position),
+            "drafts are in chain order"
+        );
         let commands: Vec<_> = group.drafts.iter().map(|(_, draft)| &draft.command).collect();
         let replies = Box::pin(ctx.ledger.propose_all(&commands)).await;
         let mut delay = None;
         // Backwards, so that events without capacity return to the page in order.
         for ((mut waiting, draft), reply) in group.drafts.into_iter().zip(replies).rev() {
             let created = creator.creator.conclude(&draft, reply);
-            let next = self.next_step(ctx, creator, &mut waiting, Some(created)).await;
-            delay = self.follow(ctx, waiting, next).or(delay);
+            let after = self.conclude(ctx, creator, &mut waiting, Some(created)).await;
+            delay = self.follow(ctx, waiting, after).or(delay);
         }
         delay
     }
 
     /// Follows the step after an event's first attempt. Returns a delay if no event can get a task now.
-    fn follow(&mut self, ctx: &AvsContext, waiting: WaitingEvent, next: NextStep) -> Option<Duration> {
+    fn follow(&mut self, ctx: &AvsContext, waiting: WaitingEvent, after: AfterAttempt) -> Option<Duration> {
         let id = waiting.event.id;
-        let (delay, why) = match next {
-            NextStep::Done => return None,
-            NextStep::Blocked(delay) => {
+        let (delay, why) = match after {
+            AfterAttempt::Done | AfterAttempt::Ignore(_) | AfterAttempt::Defer(_) => return None,
+            AfterAttempt::Blocked(delay) => {
                 self.waiting_for_capacity = Some(id.position);
                 self.unread.push_front(waiting.event);
                 return Some(delay);
             }
-            NextStep::Gathering => (RESULT_POLL_INTERVAL, None),
-            NextStep::Later(delay, why) => {
+            AfterAttempt::Gathering => (RESULT_POLL_INTERVAL, None),
+            AfterAttempt::Later(delay, why) => {
                 tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
                 (delay, Some(why))
             }
@@ -170,7 +170,7 @@ impl Events {
         // A page begins with the blocks that it repeats, whose events have their tasks.
         let is_open = |event: &&Event| !self.waiting.contains_key(&event.id) && self.is_new(ctx, &event.id);
         let following = self.unread.iter().skip_while(|event| !is_open(event)).take(MAX_BATCH);
-        let next: Vec<&Event> = following.filter(is_open).take(ReadAhead::capacity(ctx, drafts)).collect();
-        self.ahead.fill(&creator.creator, &next);
+        let open: Vec<&Event> = following.filter(is_open).take(ReadAhead::capacity(ctx, drafts)).collect();
+        self.ahead.fill(&creator.creator, &open);
     }
 }

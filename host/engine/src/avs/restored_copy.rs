@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{Recovery, RecoveryStage};
-use eigenshift_engine_authority::guard::GuardError;
 
 use super::AvsHandle;
 use crate::context::AvsContext;
