@@ -1,5 +1,6 @@
 //! Starts one AVS on this node.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use eigenshift_engine::settings::{deadline_problem, terms_of};
 use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, Replica};
 use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
-use eigenshift_types::AvsId;
+use eigenshift_types::{AvsId, NodeId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
@@ -25,7 +26,7 @@ use crate::membership::{Applicant, StartOfLedger};
 use crate::node::{AvsOptions, Entrance, Inner, Logic};
 use crate::recovery::{RecoveryPlan, Role};
 use crate::rewards::Earner;
-use crate::setup::AvsSetup;
+use crate::setup::{AvsSetup, Deadline};
 use crate::used_ids::UsedIds;
 
 /// Files and folders in the directory of an AVS.
@@ -111,6 +112,18 @@ pub(crate) fn unusable_files(avs: &AvsId, why: &str) -> String {
 struct LoadedLogic {
     callbacks: Arc<dyn Callbacks>,
     bundles: Option<Arc<dyn BundleStore>>,
+}
+
+/// What decides how a node gets into its cluster.
+struct Entry<'a> {
+    entrance: &'a Entrance,
+    known: Option<Record>,
+    /// The node's role in a recovery that it has not finished. It overrides `entrance`.
+    recovery: Option<&'a Role>,
+    captured_head: Option<u64>,
+    /// This and the threshold apply to a cluster that the node bootstraps.
+    deadline: Deadline,
+    publisher_threshold: u32,
 }
 
 /// The start of one AVS.
@@ -207,58 +220,17 @@ impl Start {
                 .await?
             }
         };
-        // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
-        // contracts.
-        let predecessor = known.as_ref().map(|previous| Predecessor { node: previous.node, guarded: previous.guarded });
-        let record = match (known, pending.map(|plan| &plan.role), &options.entrance) {
-            (Some(record), ..) if !record.removed => record,
-            (_, Some(Role::Bootstrap(succession)), _) => {
-                let Succession { epoch, settings, bundle_digest, start_block, .. } = succession.as_ref().clone();
-                // Logic that submits nothing cannot tell which of the earlier questions are answered.
-                let skipped = captured_head.filter(|_| callbacks.submission().is_none());
-                let start_block = skipped.map_or(start_block, |head| head.saturating_add(1));
-                let bootstrap = applicant.bootstrap(StartOfLedger { settings, bundle_digest, start_block });
-                Record { predecessor, epoch, ..self.unless_cancelled(bootstrap).await? }
-            }
-            (_, Some(Role::Join { url, registry, .. }), _) => Record {
-                predecessor,
-                ..self.unless_cancelled(applicant.join(std::slice::from_ref(url), *registry)).await?
-            },
-            (Some(previous), None, Entrance::Found { .. }) if previous.service == options.service => {
-                return Err(NodeError::FoundedBefore);
-            }
-            (_, None, Entrance::Found { settings, start_block }) => {
-                if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
-                    return Err(NodeError::Settings(why));
-                }
-                if let Some(why) = threshold_problem(settings, cluster_publisher_threshold) {
-                    return Err(NodeError::Settings(why));
-                }
-                let margin = with_reorg_margin(options.chain.as_ref(), callbacks.as_ref(), *start_block);
-                let start = StartOfLedger {
-                    settings: settings.as_ref().clone(),
-                    bundle_digest: callbacks.bundle_digest(),
-                    start_block: self.unless_cancelled(margin.map(Ok)).await?,
-                };
-                Record { predecessor, ..self.unless_cancelled(applicant.bootstrap(start)).await? }
-            }
-            (_, None, Entrance::Join { urls, registry }) => {
-                Record { predecessor, ..self.unless_cancelled(applicant.join(urls, *registry)).await? }
-            }
+        let entry = Entry {
+            entrance: &options.entrance,
+            known,
+            recovery: pending.map(|plan| &plan.role),
+            captured_head,
+            deadline,
+            publisher_threshold: cluster_publisher_threshold,
         };
+        let record = self.enter_cluster(&applicant, callbacks.as_ref(), entry).await?;
         applicant.check_cluster(record.cluster)?;
-        node.write_record(&options.service.avs, &record).await?;
-        let used = used.clone();
-        let cluster = record.cluster;
-        let id = record.node;
-        node.disk(move |env| used.add(env, cluster, id)).await?;
-        node.inherit_guard(&directory, &record).await?;
-        let replica = Replica::default();
-        let group = node.start_group(&record, &replica).await?;
-        group.peers().redirect(&raft_urls);
-        resources.group = Some(group.clone());
-        resources.replica = Some(replica.clone());
-        node.check_reversion(&record, &group).await?;
+        let (group, replica) = self.start_group(&record, used.clone(), &raft_urls, resources).await?;
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
             let (queue, publication, threshold) = match plan.map(|plan| plan.role) {
@@ -324,6 +296,78 @@ impl Start {
         let record = Record { guarded: true, start: None, ..record };
         node.write_record(&record.service.avs, &record).await?;
         Ok((handle, record))
+    }
+
+    /// Returns the record of the membership that the node has, or else bootstraps or joins a cluster.
+    async fn enter_cluster(
+        &self,
+        applicant: &Applicant<'_>,
+        logic: &dyn Callbacks,
+        entry: Entry<'_>,
+    ) -> Result<Record, NodeError> {
+        let Entry { entrance, known, recovery, captured_head, deadline, publisher_threshold } = entry;
+        // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
+        // contracts.
+        let predecessor = known.as_ref().map(|previous| Predecessor { node: previous.node, guarded: previous.guarded });
+        Ok(match (known, recovery, entrance) {
+            (Some(record), ..) if !record.removed => record,
+            (_, Some(Role::Bootstrap(succession)), _) => {
+                let Succession { epoch, settings, bundle_digest, start_block, .. } = succession.as_ref().clone();
+                // Logic that submits nothing cannot tell which of the earlier questions are answered.
+                let skipped = captured_head.filter(|_| logic.submission().is_none());
+                let start_block = skipped.map_or(start_block, |head| head.saturating_add(1));
+                let bootstrap = applicant.bootstrap(StartOfLedger { settings, bundle_digest, start_block });
+                Record { predecessor, epoch, ..self.unless_cancelled(bootstrap).await? }
+            }
+            (_, Some(Role::Join { url, registry, .. }), _) => Record {
+                predecessor,
+                ..self.unless_cancelled(applicant.join(std::slice::from_ref(url), *registry)).await?
+            },
+            (Some(previous), None, Entrance::Found { .. }) if previous.service == *applicant.service => {
+                return Err(NodeError::FoundedBefore);
+            }
+            (_, None, Entrance::Found { settings, start_block }) => {
+                if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
+                    return Err(NodeError::Settings(why));
+                }
+                if let Some(why) = threshold_problem(settings, publisher_threshold) {
+                    return Err(NodeError::Settings(why));
+                }
+                let margin = with_reorg_margin(applicant.chain, logic, *start_block);
+                let start = StartOfLedger {
+                    settings: settings.as_ref().clone(),
+                    bundle_digest: logic.bundle_digest(),
+                    start_block: self.unless_cancelled(margin.map(Ok)).await?,
+                };
+                Record { predecessor, ..self.unless_cancelled(applicant.bootstrap(start)).await? }
+            }
+            (_, None, Entrance::Join { urls, registry }) => {
+                Record { predecessor, ..self.unless_cancelled(applicant.join(urls, *registry)).await? }
+            }
+        })
+    }
+
+    /// Persists the membership, then starts its Raft group.
+    async fn start_group(
+        &self,
+        record: &Record,
+        used: UsedIds,
+        raft_urls: &BTreeMap<NodeId, String>,
+        resources: &mut AvsResources,
+    ) -> Result<(Group, Replica), NodeError> {
+        let node = &*self.node;
+        node.write_record(&record.service.avs, record).await?;
+        let cluster = record.cluster;
+        let id = record.node;
+        node.disk(move |env| used.add(env, cluster, id)).await?;
+        node.inherit_guard(&node.directory(&record.service.avs), record).await?;
+        let replica = Replica::default();
+        let group = node.start_group(record, &replica).await?;
+        group.peers().redirect(raft_urls);
+        resources.group = Some(group.clone());
+        resources.replica = Some(replica.clone());
+        node.check_reversion(record, &group).await?;
+        Ok((group, replica))
     }
 
     /// Returns the membership record from a previous start. Fails if the AVS must not start from that record.

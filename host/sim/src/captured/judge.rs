@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use eigenshift_chain::Header;
-use eigenshift_engine::settings::{Terms, terms_of};
+use eigenshift_engine::settings::terms_of;
 use eigenshift_env::Env;
 use eigenshift_types::{Address, B256, BlockRef};
 use parking_lot::Mutex;

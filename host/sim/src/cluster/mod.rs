@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use eigenshift_aggregation::{Operators, contract_parts};
 use eigenshift_bls::{Scheme, Signature};
+use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
@@ -188,6 +189,23 @@ async fn set_up<T, E: std::fmt::Display>(what: &str, work: impl Future<Output = 
     }
 }
 
+/// Deploys the contract that this kind of cluster answers, and returns its address.
+async fn deploy_avs(kind: Kind, has_source_chain: bool, by_owner: &Setup<'_>, checker: Address) -> Address {
+    let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
+    let step_window = attack.and_then(|attack| attack.state).map(|_| SHORT_EXPIRY);
+    if has_source_chain {
+        set_up("the contract", source_chain::deploy(by_owner, checker)).await
+    } else if let Some(window) = attack.and_then(|attack| attack.custom?.response_window()).or(step_window) {
+        set_up("the contract", notes::deploy(by_owner, checker, window)).await
+    } else if attack.is_some() {
+        set_up("the contract", questions::deploy(by_owner, checker)).await
+    } else if kind.is_drawn() {
+        set_up("the contract", contract::deploy(by_owner, checker)).await
+    } else {
+        Address::repeat_byte(5)
+    }
+}
+
 /// Draws the settings of a cluster.
 fn settings(registry: Registry, publisher: Address, dice: &Dice) -> Settings {
     let mode = if dice.once_in(2) { Mode::Assignment } else { Mode::Leadership };
@@ -222,6 +240,20 @@ fn steady(mode: Mode, registry: Registry, publisher: Address, nodes: u64) -> Set
         max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
         publishers: vec![publisher],
         ..defaults
+    }
+}
+
+fn settings_of(kind: Kind, registry: Registry, publisher: Address, nodes: u64, dice: &Dice) -> Settings {
+    match kind {
+        Kind::Drawn => settings(registry, publisher, dice),
+        Kind::Attacked(attack) => attack.settings(registry, publisher, dice),
+        Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher, dice) },
+        Kind::Steady(mode) | Kind::OutboundOnly(mode) => steady(mode, registry, publisher, nodes),
+        Kind::Large => Settings { publishers: vec![publisher], ..Settings::recommended(registry) },
+        Kind::Rotating(mode) => {
+            let steady = steady(mode, registry, publisher, nodes);
+            Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
+        }
     }
 }
 
@@ -297,21 +329,10 @@ impl Cluster {
         let (registry, certificate_checker) =
             set_up("the registry", registry::deploy(&by_owner, scheme, has_tables)).await;
         let submits = kind != Kind::Drawn || batch.is_some() || !dice.once_in(3);
-        let step_window = attack.and_then(|attack| attack.state).map(|_| SHORT_EXPIRY);
-        let service_manager = if has_source_chain {
+        if has_source_chain || attack.is_some() {
             truth.expect_attacks();
-            set_up("the contract", source_chain::deploy(&by_owner, certificate_checker)).await
-        } else if let Some(window) = custom.and_then(|avs| avs.response_window()).or(step_window) {
-            truth.expect_attacks();
-            set_up("the contract", notes::deploy(&by_owner, certificate_checker, window)).await
-        } else if attack.is_some() {
-            truth.expect_attacks();
-            set_up("the contract", questions::deploy(&by_owner, certificate_checker)).await
-        } else if kind.is_drawn() {
-            set_up("the contract", contract::deploy(&by_owner, certificate_checker)).await
-        } else {
-            Address::repeat_byte(5)
-        };
+        }
+        let service_manager = deploy_avs(kind, has_source_chain, &by_owner, certificate_checker).await;
         let readers = match attack.and_then(|attack| attack.state).is_some_and(|shape| shape.has_providers) {
             true => set_up("the providers", Box::pin(reads::connect(seed, &world, &chain, &by_owner))).await,
             false => Vec::new(),
@@ -357,17 +378,7 @@ impl Cluster {
             }
         };
         let operators = (1..).zip(keys).map(operator).collect();
-        let mut settings = match kind {
-            Kind::Drawn => settings(registry, publisher.address(), &dice),
-            Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
-            Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
-            Kind::Steady(mode) | Kind::OutboundOnly(mode) => steady(mode, registry, publisher.address(), nodes),
-            Kind::Large => Settings { publishers: vec![publisher.address()], ..Settings::recommended(registry) },
-            Kind::Rotating(mode) => {
-                let steady = steady(mode, registry, publisher.address(), nodes);
-                Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
-            }
-        };
+        let mut settings = settings_of(kind, registry, publisher.address(), nodes, &dice);
         pace.adjust(&mut settings);
         if batch.is_some() {
             tracing::info!("{batch:?}");
@@ -419,25 +430,29 @@ impl Cluster {
             fee_dice,
             pace: Mutex::new(pace),
         });
-        let group_size = if kind == Kind::Large { CONCURRENT_JOINS } else { 1 };
-        let mut running = 0;
-        for (at, orders) in orders.into_iter().enumerate() {
-            let operating = Arc::clone(&cluster);
-            let span = tracing::error_span!("operator", operator = at + 1);
-            tokio::spawn(async move { operating.operate(at, orders).await }.instrument(span));
-            if at.is_multiple_of(group_size) || at + 1 == cluster.operators.len() {
-                for starting in running..=at {
-                    cluster.until_running(starting).await;
-                }
-                running = at + 1;
-            }
-        }
+        cluster.start_operators(orders).await;
         if kind == Kind::Shared {
             // Wait, so that a reorg cannot move events into blocks before the cluster's start block.
             sleep(fees.block_interval * 64).await;
         }
         cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
         cluster
+    }
+
+    async fn start_operators(self: &Arc<Self>, orders: Vec<mpsc::UnboundedReceiver<Order>>) {
+        let group_size = if self.kind == Kind::Large { CONCURRENT_JOINS } else { 1 };
+        let mut running = 0;
+        for (at, orders) in orders.into_iter().enumerate() {
+            let operating = Arc::clone(self);
+            let span = tracing::error_span!("operator", operator = at + 1);
+            tokio::spawn(async move { operating.operate(at, orders).await }.instrument(span));
+            if at.is_multiple_of(group_size) || at + 1 == self.operators.len() {
+                for starting in running..=at {
+                    self.until_running(starting).await;
+                }
+                running = at + 1;
+            }
+        }
     }
 
     /// Whether the kind is [`Kind::Steady`].
