@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::programs::{self, Libraries};
 use super::removals::Removals;
-use super::signatures;
+use super::{merge, signatures};
 
 const SEMVER_CHECKS: Tool = Tool {
     name: "cargo-semver-checks",
@@ -85,6 +85,14 @@ const GROWING: &[&str] = &[
     "eigenshift_ledger::state",
 ];
 
+/// Covered crates, each with a crate that defines some of its items. Neither check follows a re-export, so both see the pair as one.
+const PARTS: [(&str, &str); 4] = [
+    ("eigenshift_engine", "eigenshift_engine_authority"),
+    ("eigenshift_engine", "eigenshift_engine_diagnosis"),
+    ("eigenshift_engine", "eigenshift_engine_logic"),
+    ("eigenshift_ledger", "eigenshift_types"),
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Promise {
     Stable,
@@ -121,7 +129,15 @@ impl Api {
     fn read(folder: &Path, name: &str) -> Result<Self> {
         let path = folder.join(format!("{name}.json"));
         let bytes = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self(serde_json::from_slice(&bytes)?))
+        let mut api = serde_json::from_slice(&bytes)?;
+        // An earlier release may lack a part.
+        for (_, part) in
+            PARTS.iter().filter(|(whole, part)| *whole == name && folder.join(format!("{part}.json")).exists())
+        {
+            merge::adopt(&mut api, Self::read(folder, part)?.0)
+                .with_context(|| format!("{part}: unknown rustdoc format"))?;
+        }
+        Ok(Self(api))
     }
 
     /// Returns the id and the path of each of the crate's own items.
@@ -158,7 +174,8 @@ impl Api {
 /// Writes the rustdoc JSON of the covered crates in a cargo workspace into `folder`.
 fn document(workspace: &Workspace, mut cargo: Command, packages: &str, folder: &Path) -> Result<()> {
     cargo.args(["test", "--doc", packages]).env("RUSTDOC", workspace.root.join("xtask/src/releases/rustdoc-json.sh"));
-    cargo.env("API_CRATES", crates().join(" ")).env("API_FOLDER", folder);
+    let names = [crates(), PARTS.map(|(_, part)| part).to_vec()].concat();
+    cargo.env("API_CRATES", names.join(" ")).env("API_FOLDER", folder);
     workspace::run_quietly(&mut cargo, "listing the Rust API").map(drop)
 }
 

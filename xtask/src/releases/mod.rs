@@ -3,6 +3,7 @@
 //! `testing/releases` holds each release's frozen files and public interface. The releases' binaries are built from the git history.
 
 pub mod api;
+mod merge;
 mod programs;
 mod removals;
 mod signatures;

@@ -7,13 +7,16 @@ use anyhow::{Context, Result, ensure};
 use super::inputs::git;
 
 /// The interfaces of plugins and contracts, the SDKs, the packages, and the definitions of what nodes store and send.
-const FROZEN: [&str; 10] = [
+const FROZEN: [&str; 13] = [
     "contracts",
     "host/consensus/src/record.rs",
     "host/engine/src/peers/bodies.rs",
     "host/engine/src/peers/messages.rs",
     "host/ledger/src",
     "host/types/src/frame.rs",
+    "host/types/src/ledger_version.rs",
+    "host/types/src/publishers.rs",
+    "host/types/src/question.rs",
     "packaging",
     "sdk-guest",
     "testing/releases",

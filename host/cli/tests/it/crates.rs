@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 25] = [
+const ORDER: [&str; 31] = [
     "types",
     "config",
     "env",
@@ -25,12 +25,18 @@ const ORDER: [&str; 25] = [
     "chain",
     "state",
     "plugin",
+    "engine-reads",
+    "engine-logic",
+    "engine-authority",
+    "engine-diagnosis",
+    "engine-outbox",
     "engine",
     "api",
     "logs",
     "node",
     "sim",
     "release",
+    "keys",
     "service",
     "artifact",
     "team",
@@ -41,8 +47,12 @@ const ORDER: [&str; 25] = [
     "cli",
 ];
 
+/// What a crate must not depend on, even through others. A malicious leader can forge the ledger, so the authority cannot name it.
+const WALLS: [(&str, &str); 3] =
+    [("engine-authority", "ledger"), ("engine-authority", "consensus"), ("relay", "engine")];
+
 #[test]
-fn no_host_crate_depends_on_one_that_comes_after_it() {
+fn no_host_crate_depends_on_one_that_comes_after_it_or_lies_behind_a_wall() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--format-version", "1", "--no-deps", "--offline"]).current_dir(root());
     let metadata: Value = serde_json::from_str(&finish(&mut cargo, TIMEOUT).success()).unwrap();
@@ -57,11 +67,10 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
                 .unwrap_or_else(|| panic!("host/{folder} is not in the order")),
         )
     };
-    let mut found = BTreeSet::new();
-    let mut edges = 0;
+    let mut uses = BTreeMap::<usize, BTreeSet<usize>>::new();
     for package in metadata["packages"].as_array().unwrap() {
         let Some(own) = position_of(Path::new(package["manifest_path"].as_str().unwrap())) else { continue };
-        found.insert(own);
+        let used = uses.entry(own).or_default();
         let name = package["name"].as_str().unwrap();
         assert_eq!(
             name,
@@ -76,11 +85,22 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
             let needed =
                 position_of(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
             assert!(needed < own, "{name} depends on {}, which comes after it", ORDER[needed]);
-            edges += 1;
+            used.insert(needed);
         }
     }
-    assert_eq!(found.len(), ORDER.len(), "crates of the order that do not exist");
-    assert!(edges >= ORDER.len(), "the dependencies were not seen: {edges}");
+    assert_eq!(uses.len(), ORDER.len(), "crates of the order that do not exist");
+    // In this order, the crates that one uses have their complete lists already.
+    for own in 0..ORDER.len() {
+        let indirect: Vec<usize> = uses[&own].iter().flat_map(|used| &uses[used]).copied().collect();
+        uses.entry(own).or_default().extend(indirect);
+    }
+    let reaches = |from: &str, to: &str| {
+        uses.iter().any(|(own, used)| ORDER[*own] == from && used.iter().any(|used| ORDER[*used] == to))
+    };
+    assert!(reaches("engine-authority", "plugin"), "indirect dependencies were not seen");
+    for (from, to) in WALLS {
+        assert!(ORDER.contains(&from) && ORDER.contains(&to) && !reaches(from, to), "{from} depends on {to}");
+    }
 
     let architecture = std::fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let rows = architecture.lines().filter_map(|line| line.strip_prefix("| `host/")?.split('`').next());

@@ -1,4 +1,4 @@
-//! The layout of the sources: top-level modules never depend on each other in a circle, and the signing authority cannot read the ledger.
+//! The layout of the sources: top-level modules never depend on each other in a circle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,14 +7,6 @@ use eigenshift_testing::root;
 
 /// The crates that are checked.
 const CRATES: [&str; 2] = ["plugin", "engine"];
-
-/// What the authority may name after `crate::`.
-const AUTHORITY_USES: [&str; 7] = ["authority", "chain", "logic", "signing", "telemetry", "util", "Identity"];
-/// What the authority may take from the ledger's crate. None of these holds or reads the ledger's state.
-const LEDGER_VALUES: [&str; 8] =
-    ["CLUSTER_INDEX_FLAG", "Publication", "Publishers", "QuestionId", "Rules", "Shortfall", "TriggerId", "first_index"];
-/// The types through which code can read the ledger.
-const LEDGER_HANDLES: [&str; 3] = ["AvsContext", "LedgerClient", "Replica"];
 
 /// The modules that each module uses.
 type Uses = BTreeMap<String, BTreeSet<String>>;
@@ -44,7 +36,8 @@ fn ledger_versions_are_compared_only_in_the_rules() {
             _ => false,
         })
     };
-    for name in ["ledger", "engine", "api", "node", "service", "cli"] {
+    let parts = ["engine-authority", "engine-diagnosis", "engine-logic", "engine-outbox", "engine-reads"];
+    for name in ["ledger", "engine", "api", "node", "service", "cli"].into_iter().chain(parts) {
         for (module, code) in sources(&root().join("host").join(name).join("src")) {
             let found = code.lines().find(compares);
             let is_owner = name == "ledger" && module == "rules";
@@ -69,78 +62,6 @@ fn no_source_file_has_more_than_600_lines_before_its_tests() {
             assert!(lines <= 600, "{} has {lines} lines: split it by job", path.display());
         }
     }
-}
-
-#[test]
-fn the_authority_cannot_name_the_ledger() {
-    let src = root().join("host/engine/src");
-    let sources = sources(&src);
-    let found = forbidden_in_authority(&sources["authority"]);
-    assert!(found.is_empty(), "the authority names {found:?}: pass the value in a `Candidate`, and verify it");
-    let top = code(&std::fs::read_to_string(src.join("authority/mod.rs")).unwrap());
-    assert!(!top.contains("super::"), "authority/mod.rs: write `crate::`, so that this test sees the path");
-    for module in ["chain", "logic", "signing"] {
-        let found: Vec<&str> = words(&sources[module]).filter(|word| LEDGER_HANDLES.contains(word)).collect();
-        assert!(found.is_empty(), "the authority relies on `{module}`, which names {found:?}");
-    }
-}
-
-#[test]
-fn the_ledger_is_found_in_imports_aliases_and_inline_paths_but_not_in_tests() {
-    let cases: [(&str, &[&str]); 13] = [
-        ("use crate::{Identity, chain::{feed, pruned},};\nuse eigenshift_ledger::{Rules, queue::QuestionId};", &[]),
-        ("// State\n#[cfg(test)]\nfn sample(state: State) {\n    crate::avs::f();\n}", &[]),
-        ("#[cfg(test)]\nfn sample() {\n}\nfn f(state: &State, settings: Settings) {}", &["Settings", "State"]),
-        ("use crate::{logic::Callbacks, context::AvsContext};", &["AvsContext", "context"]),
-        ("fn f() { crate::replication::read() }", &["replication"]),
-        ("use crate::*;", &["crate::*"]),
-        ("use super::super::context;", &["super::super"]),
-        ("use eigenshift_ledger::{\n    Rules,\n    state::{first_index, Task as TriggerId},\n};", &["Task", "as"]),
-        ("fn f(member: eigenshift_ledger::Member) {}", &["Member"]),
-        ("use eigenshift_ledger::state::*;", &["*"]),
-        ("use eigenshift_ledger::state;", &["state"]),
-        ("use eigenshift_ledger as ledger;", &["eigenshift_ledger"]),
-        ("use eigenshift_consensus::Group;", &["eigenshift_consensus"]),
-    ];
-    for (source, expected) in cases {
-        let found: Vec<String> = forbidden_in_authority(&code(source)).into_iter().collect();
-        assert_eq!(found, expected, "{source}");
-    }
-}
-
-/// Returns the names in `code` that the authority must not use.
-fn forbidden_in_authority(code: &str) -> BTreeSet<String> {
-    let types = words(code)
-        .filter(|word| LEDGER_HANDLES.contains(word) || ["Settings", "State", "eigenshift_consensus"].contains(word));
-    let values = code.match_indices("eigenshift_ledger").flat_map(|(at, _)| last_names(&code[at..]));
-    let values = values.filter(|name| !LEDGER_VALUES.contains(name));
-    let detours = ["crate::*", "super::super"].into_iter().filter(|path| code.contains(path));
-    let modules = code.split("crate::").skip(1).flat_map(first_names);
-    let modules = modules.filter(|name| !name.is_empty() && !AUTHORITY_USES.contains(&name.as_str()));
-    let mut found: BTreeSet<String> = modules.collect();
-    found.extend(types.chain(values).map(str::to_owned));
-    found.extend(detours.map(str::to_owned));
-    found
-}
-
-fn words(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|letter: char| !is_of_name(letter))
-}
-
-/// Returns the last names of the path at the start of `code`: `b` of `a::b`, `c` and `*` of `a::{b::c, d::*}`.
-fn last_names(code: &str) -> Vec<&str> {
-    let mut depth = 0;
-    let end = code.find(|letter: char| {
-        match letter {
-            '{' => depth += 1,
-            '}' if depth > 0 => depth -= 1,
-            ':' | '*' => {}
-            _ => return depth == 0 && !is_of_name(letter),
-        }
-        false
-    });
-    let parts = code[..end.unwrap_or(code.len())].split(['{', '}', ',', ' ', '\n']);
-    parts.filter_map(|part| part.rsplit("::").next()).filter(|name| !name.is_empty()).collect()
 }
 
 /// The production code of each top-level module.
