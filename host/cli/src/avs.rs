@@ -129,7 +129,7 @@ async fn list(args: &ListArgs) -> Result<(), CliError> {
     let admin = AdminClient::new(&args.node.config)?;
     let entries: Vec<AvsEntry> = admin.get("/v1/avs").await?;
     if args.json {
-        println!("{}", serde_json::to_string_pretty(&entries).unwrap_or_default());
+        crate::json::print(&entries);
         return Ok(());
     }
     // Scripts may expect a line to end with the phase.

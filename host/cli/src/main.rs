@@ -19,6 +19,7 @@ mod doctor;
 mod forms;
 mod help;
 mod join;
+mod json;
 mod keys;
 mod leaving;
 mod members;

@@ -56,7 +56,7 @@ pub async fn fetch(admin: &AdminClient) -> Result<Overview, CliError> {
 pub async fn show(node: &NodeArgs, is_json: bool) -> Result<(), CliError> {
     let overview = fetch(&AdminClient::new(&node.config)?).await?;
     if is_json {
-        println!("{}", serde_json::to_string_pretty(&overview).unwrap_or_default());
+        crate::json::print(&overview);
     } else {
         println!("{}", render(&overview));
     }

@@ -9,7 +9,6 @@ mod agreement;
 pub mod entry;
 mod error;
 mod explain;
-mod json;
 mod list;
 mod map;
 mod name;

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use eigenshift_engine::answers::Answer;
-use eigenshift_engine::answers::reasons;
+use eigenshift_engine::answers::{Answer, reasons};
 use eigenshift_engine::describe_clock_skew;
 use eigenshift_engine::status::{
     AvsStatus, Cause, PendingStatus, SpendingStatus, StateStatus, TallyStatus, TaskStatus,
 };
 use eigenshift_service::diagnosis::{describe_counts, excerpt};
-use eigenshift_types::{NodeId, Outcome, TaskIndex};
+use eigenshift_types::{NodeId, Outcome, Printable, TaskIndex};
 
-use crate::CliError;
 use crate::client::AvsArgs;
-use crate::overview;
+use crate::{CliError, overview};
 
 #[derive(Args, Debug)]
 pub struct StatusArgs {
@@ -44,7 +42,7 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     }
     if args.json {
         let all = serde_json::json!({ "status": status, "tasks": tasks, "answers": responses });
-        println!("{}", serde_json::to_string_pretty(&all).unwrap_or_default());
+        crate::json::print(&all);
     } else {
         print(&status, &tasks, &responses);
     }
@@ -206,14 +204,14 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
             task.index, task.phase, task.aggregator
         );
         if let Some(Outcome::Failed { reason }) = &task.outcome {
-            println!("              {reason}");
+            println!("              {}", Printable::Blanked.of(reason));
         }
         for reason in responses
             .get(&task.index)
             .iter()
             .flat_map(|task_responses| reasons(task_responses, |node| format!("node {node}")))
         {
-            println!("              {reason}");
+            println!("              {}", Printable::Blanked.of(&reason));
         }
     }
     if !status.counters.is_empty() {

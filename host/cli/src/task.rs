@@ -26,7 +26,7 @@ use eigenshift_engine::{TriggerError, Triggered};
 use eigenshift_env::Env;
 use eigenshift_service::config::AvsConfig;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, TaskIndex};
+use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Printable, TaskIndex};
 
 use self::error::ResultFileError;
 use self::file::FileArgs;
@@ -331,7 +331,7 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
                 return Ok(());
             }
             Some(Outcome::Expired) => return Err(TaskError::Expired.into()),
-            Some(Outcome::Failed { reason }) => return Err(TaskError::Failed(reason).into()),
+            Some(Outcome::Failed { reason }) => return Err(TaskError::Failed(Printable::Blanked.of(&reason)).into()),
         }
     }
 }

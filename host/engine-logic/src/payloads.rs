@@ -3,7 +3,7 @@
 //! Schema and payload are both untrusted. A general ABI decoder builds all values first, and overlapping offsets can multiply
 //! them. This one writes text as it reads, and every value adds some, so the text's limit bounds time and memory.
 
-use eigenshift_types::{Bytes, U256};
+use eigenshift_types::{Bytes, Printable, U256};
 
 const WORD: usize = 32;
 const MAX_SCHEMA_BYTES: usize = 16 * 1024;
@@ -233,7 +233,7 @@ fn plain(payload: &[u8], size: usize, limit: usize) -> Option<String> {
     let text = start.utf8_chunks().next()?.valid().replace(['\n', '\r', '\t'], " ");
     // A cut may fall within a character.
     let is_utf8 = start.len() - text.len() <= if start.len() < size { 3 } else { 0 };
-    let is_visible = text.chars().all(|letter| !letter.is_control() && letter.escape_debug().len() <= 2);
+    let is_visible = Printable::Revealed.of(&text) == text;
     (is_utf8 && is_visible).then(|| [text.as_str(), if text.len() < size { ELLIPSIS } else { "" }].concat())
 }
 

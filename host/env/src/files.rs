@@ -85,11 +85,12 @@ pub fn read_private_text(path: &Path, max: u64) -> Result<Zeroizing<String>, Fil
     decode(&read_private(path, max)?).map_err(|why| file_error(path, why))
 }
 
-/// Decodes the file of a secret that may be binary. Random bytes can begin with the mark of UTF-16, but do not decode to ASCII.
+/// Decodes a file that may be binary, such as a secret. Random bytes can begin with the mark of UTF-16, but do not decode to ASCII.
 #[must_use]
 pub fn decode_secret(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
-    let text = decode(bytes).ok().filter(|text| text.is_ascii() || bytes.ends_with(text.as_bytes()));
-    Zeroizing::new(text.as_ref().map_or(bytes, |text| text.as_bytes()).to_vec())
+    let text = decode(bytes).ok().filter(|text| text.is_ascii());
+    let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    Zeroizing::new(text.as_ref().map_or(unmarked, |text| text.as_bytes()).to_vec())
 }
 
 /// Whether a file with this mode is world-readable.
@@ -157,9 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_loses_its_byte_order_mark_unless_it_is_binary() {
+    fn a_secret_loses_its_byte_order_mark_and_binary_content_stays() {
         assert_eq!(*decode_secret(b"\xff\xfek\0e\0y\0"), b"key");
         assert_eq!(*decode_secret("\u{feff}clé".as_bytes()), "clé".as_bytes());
+        assert_eq!(*decode_secret(b"\xef\xbb\xbfcl\xe9"), b"cl\xe9");
         for binary in [&b"\xff\xfe\x93\x41\x07\x62"[..], b"\x00\x01", b"\x80"] {
             assert_eq!(*decode_secret(binary), binary);
         }

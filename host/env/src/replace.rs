@@ -28,7 +28,8 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     commit(new.as_file(), new.path(), path, bytes)
 }
 
-/// Like [`replace`], but follows symbolic links, and an existing file keeps its owner and permissions. A pipe or a device is written.
+/// Like [`replace`], but follows a symbolic link to an existing file, which keeps its owner and permissions. A pipe or a device is
+/// written in place.
 pub fn rewrite(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     let Ok(old) = path.metadata() else { return replace(path, bytes, access) };
     if !old.is_file() {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eigenshift_env::files::read_private_text;
+use eigenshift_env::files::{NotText, decode, file_error, read_private};
 use zeroize::Zeroizing;
 
 use super::KeyError;
@@ -42,9 +42,17 @@ impl Password<'_> {
 
 /// Reads a password file, without the line break that editors add at the end.
 ///
-/// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
+/// Extra lines and zero bytes only cause a warning: stored keys may have them in their password.
 pub fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
-    let text = read_private_text(path, MAX_PASSWORD_BYTES as u64)?;
+    let bytes = read_private(path, MAX_PASSWORD_BYTES as u64)?;
+    let text = match (decode(&bytes), std::str::from_utf8(&bytes)) {
+        (Err(NotText::ZeroByte(_)), Ok(text)) => {
+            let path = path.display();
+            crate::warn(&format!("{path}: the password includes zero bytes, as UTF-16 without a byte order mark has"));
+            Zeroizing::new(text.to_owned())
+        }
+        (decoded, _) => decoded.map_err(|why| file_error(path, why))?,
+    };
     let password = text.trim_end_matches(['\r', '\n']);
     if password.contains('\n') {
         let path = path.display();

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_types::text::ascii_json;
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
 use tracing::Metadata;
@@ -134,11 +135,18 @@ impl Shared {
                 unreported = 0;
             }
             if let Entry::Line(line) = &entry
-                && sink.write_all(line).is_err()
+                && write_line(&mut sink, line, format).is_err()
             {
                 unreported += 1;
             }
         }
+    }
+}
+
+fn write_line(sink: &mut impl Write, line: &[u8], format: LogFormat) -> io::Result<()> {
+    match format {
+        LogFormat::Text => sink.write_all(line),
+        LogFormat::Json => sink.write_all(ascii_json(&String::from_utf8_lossy(line)).as_bytes()),
     }
 }
 
@@ -223,6 +231,13 @@ mod tests {
         assert_eq!(lines.len(), 4, "{lines:?}");
         assert_eq!([&lines[0], &lines[1], &lines[3]], ["b\n", "c\n", "g\n"]);
         assert!(lines[2].contains("WARN") && lines[2].ends_with(" dropped=3\n"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_json_line_has_no_character_that_splits_or_reorders_it() {
+        let mut written = Vec::new();
+        write_line(&mut written, "\"a\u{2028}b\u{202e}\"\n".as_bytes(), LogFormat::Json).unwrap();
+        assert_eq!(written, b"\"a\\u2028b\\u202e\"\n");
     }
 
     #[test]

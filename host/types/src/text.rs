@@ -8,6 +8,19 @@ pub fn is_unsafe(character: char) -> bool {
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Escapes everything but ASCII in a JSON document, which keeps its value. JSON allows most [unsafe](is_unsafe) characters in strings.
+#[must_use]
+pub fn ascii_json(json: &str) -> String {
+    let mut ascii = String::with_capacity(json.len());
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ ..=b'~') => ascii.push(byte.into()),
+            _ => ascii += &format!("\\u{unit:04x}"),
+        }
+    }
+    ascii
+}
+
 /// A form of text that has no [unsafe](is_unsafe) character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Printable {

@@ -137,6 +137,16 @@ mod tests {
     }
 
     #[test]
+    fn the_span_follows_a_limit_that_shrinks_and_grows_again() {
+        let spans = Spans::new(2_000);
+        let settled = |now, accepts| [now; 3].map(|now| scan(&spans, now, accepts))[2];
+        let wide: fn(u64, u64) -> bool = |from, to| to - from < 32;
+        assert_eq!(settled(Duration::ZERO, wide), 2);
+        assert_eq!(settled(Duration::ZERO, |from, to| to - from < 4), 16);
+        assert_eq!(settled(LIMIT_TTL, wide), 2);
+    }
+
+    #[test]
     fn expired_history_a_lagging_server_and_one_refusal_set_no_limit() {
         let spans = Spans::new(2_000);
         for _ in 0..3 {

@@ -10,8 +10,7 @@ use eigenshift_env::{Clock, Env};
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls;
+use tokio_rustls::{TlsAcceptor, rustls};
 
 use crate::world::{TEST_TIMEOUT, answer_at, price, wallet, within};
 
@@ -641,6 +640,31 @@ async fn logs_are_read_in_the_spans_that_the_endpoint_takes() {
         let filter = LogFilter { address: Address::ZERO, topics0: vec![], from: 1, to: 100 };
         assert_eq!(chain.logs(&filter).await, Ok(Vec::new()), "{max} blocks");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_block_is_read_once_while_the_range_limit_shrinks_and_grows_again() {
+    let read = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let served = Arc::clone(&read);
+    let chain = chain(idle(), move |method, params| {
+        let number = |field: &str| u64::from_str_radix(params[0][field].as_str()?.strip_prefix("0x")?, 16).ok();
+        (method == "eth_getLogs").then(|| {
+            let mut served = served.lock().unwrap();
+            let max = [40, 3, 1, 25, 1_000][served.len() / 70 % 5];
+            let blocks = number("fromBlock").unwrap()..=number("toBlock").unwrap();
+            if blocks.clone().count() > max {
+                return Reply::Error(json!({"code": -32600, "message": format!("up to a {max} block range")}));
+            }
+            served.extend(blocks);
+            Reply::Result(json!([]))
+        })
+    })
+    .await;
+    let filter = LogFilter { address: Address::ZERO, topics0: vec![], from: 1, to: 100 };
+    for _ in 0..7 {
+        assert_eq!(chain.logs(&filter).await, Ok(Vec::new()));
+    }
+    assert_eq!(*read.lock().unwrap(), Vec::from_iter(1..=100).repeat(7));
 }
 
 #[tokio::test(flavor = "multi_thread")]

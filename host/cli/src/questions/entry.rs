@@ -99,7 +99,7 @@ async fn get(args: GetArgs) -> Result<(), CliError> {
     entries.retain(|entry| undecoded(entry) == *chosen);
     let entry = most_common(&entries).unwrap_or(chosen);
     if args.json {
-        println!("{}", serde_json::to_string_pretty(entry).unwrap_or_default());
+        crate::json::print(entry);
         return Ok(());
     }
     let proof: Vec<String> = entry.proof.iter().map(B256::to_string).collect();

@@ -12,8 +12,8 @@ use super::error::LookupError;
 use super::name::parse_lookup;
 use super::replay::Replay;
 use super::source::{QuestionSourceArgs, Source};
-use super::{json, story};
-use crate::CliError;
+use super::story;
+use crate::{CliError, json};
 
 #[derive(Args, Debug)]
 pub struct ExplainArgs {

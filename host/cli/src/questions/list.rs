@@ -9,8 +9,8 @@ use eigenshift_service::diagnosis::{excerpt, title};
 use serde_json::json;
 
 use super::source::{QuestionSourceArgs, Source};
-use super::{json, story, summary};
-use crate::CliError;
+use super::{story, summary};
+use crate::{CliError, json};
 
 /// Maximum length of each list in the overview.
 const MAX_LISTED: usize = 20;

@@ -92,7 +92,7 @@ pub(super) async fn verify(path: &Path, rpc: &str, avs: Option<&str>, args: &Fil
         certificates,
     };
     if args.json {
-        say(&serde_json::to_string_pretty(&report).unwrap_or_default());
+        say(&crate::json::pretty(&report));
     } else {
         print(&report);
     }

@@ -69,6 +69,7 @@ fn a_multiline_password_causes_a_warning_but_still_opens_its_key() {
     assert!(opened.code == Some(0) && !opened.err.contains("line 2"), "{opened:?}");
     check("correct horse", &utf16("\u{feff}correct horse")).success();
     check("\u{feff}correct horse", "\u{feff}correct horse".as_bytes()).success();
+    check("a\0b\0", &utf16("ab")).success();
     let said = check("correct horse", &utf16("correct horse")).refused();
     assert!(said.contains("UTF-16"), "{said}");
 }

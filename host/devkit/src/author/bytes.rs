@@ -1,6 +1,7 @@
 //! Bytes in `tasks.toml` and on the command line.
 
 use eigenshift_types::Bytes;
+use eigenshift_types::text::is_unsafe;
 use serde::{Deserialize, Deserializer, de};
 use toml_edit::{Item, value};
 
@@ -11,7 +12,7 @@ pub struct TextOrHex(pub Bytes);
 impl TextOrHex {
     /// Returns a TOML string: text, such as JSON on several lines, if the bytes are readable; otherwise hexadecimal.
     pub(super) fn to_item(&self) -> Item {
-        let is_readable = |letter: char| !letter.is_control() || matches!(letter, '\n' | '\r' | '\t');
+        let is_readable = |letter: char| !is_unsafe(letter) || matches!(letter, '\n' | '\r' | '\t');
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.is_empty() && !text.starts_with("0x") && text.chars().all(is_readable) => value(text),
             _ => value(self.0.to_string()),

@@ -5,6 +5,7 @@ use std::io::{self, Write, stderr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use eigenshift_types::Printable;
 use tracing_subscriber::layer::{Identity, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
@@ -36,7 +37,9 @@ impl<W: Write> Write for Lines<W> {
                 self.recent.pop_front();
             }
             self.recent.push_back((now, line.to_vec()));
-            self.out.write_all(line)?;
+            let parts: Vec<_> =
+                String::from_utf8_lossy(line).split('\n').map(|part| Printable::Blanked.of(part)).collect();
+            self.out.write_all(parts.join("\n").as_bytes())?;
         }
         Ok(line.len())
     }

@@ -5,6 +5,7 @@ use alloy_dyn_abi::{DynSolType, DynSolValue};
 use alloy_json_abi::Function;
 use eigenshift_config::{ValueError, verify_checksums};
 use eigenshift_types::Bytes;
+use eigenshift_types::text::is_unsafe;
 
 use super::tasks::{InvalidHex, TextOrHex};
 
@@ -112,7 +113,7 @@ impl Schema {
 /// Formats a payload as named fields if possible, otherwise as text or hexadecimal.
 fn format_payload(fields: Option<&Fields>, bytes: &Bytes) -> String {
     fields.and_then(|fields| format_decoded(fields, bytes)).unwrap_or_else(|| match std::str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && text.chars().all(|character| !character.is_control()) => truncate(text),
+        Ok(text) if !text.is_empty() && !text.contains(is_unsafe) => truncate(text),
         _ => format_hex(bytes),
     })
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use eigenshift_config::{FromText, number_parser};
 use eigenshift_env::files::file_error;
+use eigenshift_env::replace::{Access, rewrite};
 use eigenshift_node::{Curve, Scheme};
 use eigenshift_types::{B256, Bytes, TaskIndex};
 
@@ -292,7 +293,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     let kept = stage.stop(args.keep).await;
     view.summary(&run, kept.as_deref());
     if let Some(path) = &args.picture {
-        std::fs::write(path, picture::draw(&run)).map_err(|error| file_error(path, error))?;
+        rewrite(path, picture::draw(&run).as_bytes(), Access::Default).map_err(|error| file_error(path, error))?;
         view.note(&format!("the picture of this run is in {}", path.display()));
     }
     Ok(run)

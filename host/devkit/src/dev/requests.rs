@@ -40,7 +40,7 @@ fn read<T>(
                 take(Err(Error::LineTooLong { max_bytes: MAX_LINE_BYTES - 1 }));
                 return;
             }
-            Ok(_) => encode(line.trim_end_matches(['\r', '\n'])),
+            Ok(_) => encode(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])),
             Err(error) => {
                 take(Err(Error::Stdin(error)));
                 return;

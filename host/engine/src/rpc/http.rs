@@ -6,6 +6,7 @@ use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_env::http::Client;
 use eigenshift_env::proxy::Proxies;
+use eigenshift_types::Printable;
 use http::{Method, Request, Response, Uri, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -45,13 +46,8 @@ const MAX_REPLY_BYTES: usize = 4 * 1024 * 1024;
 /// Longer error codes and messages are truncated.
 const MAX_TEXT_BYTES: usize = 512;
 
-fn truncate_text(mut text: String) -> String {
-    let mut end = text.len().min(MAX_TEXT_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
-    text
+fn printable(text: &str) -> String {
+    Printable::Blanked.of(text.get(..text.floor_char_boundary(MAX_TEXT_BYTES)).unwrap_or_default())
 }
 
 /// Keeps connections open between requests. Cheap to clone.
@@ -163,8 +159,8 @@ impl HttpClient {
             let ErrorBody { code, message } = error_body;
             return Err(PostError::Refused {
                 status: status.as_u16(),
-                code: truncate_text(code),
-                message: truncate_text(message),
+                code: printable(&code),
+                message: printable(&message),
             });
         }
         serde_json::from_slice(&bytes).map_err(|_| PostError::Answer { url: url.to_owned() })

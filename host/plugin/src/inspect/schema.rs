@@ -13,7 +13,8 @@ impl EmbeddedSchema {
     pub const SECTION: &str = "eigenshift:schema";
 
     pub(crate) fn decode(text: &str) -> Option<Self> {
-        let mut lines = text.lines().filter(|line| !line.contains(char::is_control)).map(str::to_owned);
+        let mut lines =
+            text.lines().filter(|line| !line.contains(eigenshift_types::text::is_unsafe)).map(str::to_owned);
         Some(Self { fields: lines.next()?, described: lines.next()? })
     }
 

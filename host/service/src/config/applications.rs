@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use eigenshift_api::applications::{Client, Tls};
 use eigenshift_config::text;
-use eigenshift_env::files::{FileError, file_error, read_private_text, read_text};
+use eigenshift_env::files::{FileError, decode_secret, file_error, read_bounded, read_private};
 use eigenshift_types::{AvsId, B256};
 use serde::{Deserialize, Deserializer, de};
 
@@ -95,9 +95,9 @@ impl ApplicationsConfig {
     /// Reads the certificate and its key, if both are set. Blocks.
     pub fn tls(&self) -> Result<Option<Tls>, FileError> {
         let (Some(certificate_file), Some(key_file)) = (&self.tls_certificate, &self.tls_key) else { return Ok(None) };
-        let certificate = read_text(certificate_file, MAX_PEM_BYTES)?;
-        let key = read_private_text(key_file, MAX_PEM_BYTES)?;
-        let tls = Tls::from_pem(certificate.as_bytes(), key.as_bytes());
+        let certificate = decode_secret(&read_bounded(certificate_file, MAX_PEM_BYTES)?);
+        let key = decode_secret(&read_private(key_file, MAX_PEM_BYTES)?);
+        let tls = Tls::from_pem(&certificate, &key);
         tls.map(Some)
             .map_err(|error| file_error(certificate_file, format_args!("with {}: {error}", key_file.display())))
     }

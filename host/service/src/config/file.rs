@@ -186,6 +186,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_with_a_byte_order_mark_is_read_and_utf_16_without_one_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text_of = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read_unchecked(file.path()).map(|(text, _)| text).map_err(|error| error.to_string())
+        };
+        let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        let marked = format!("\u{feff}{EXAMPLE}");
+        assert_eq!([text_of(marked.as_bytes()).unwrap(), text_of(&wide(&marked)).unwrap()], [EXAMPLE; 2]);
+        assert!(text_of(&wide(EXAMPLE)).unwrap_err().contains("UTF-16"));
+    }
+
+    #[test]
     fn no_error_shows_the_access_key_of_an_endpoint() {
         const KEY: &str = "0123456789abcdef";
         let rpc = "rpc = \"http://127.0.0.1:8545\"";

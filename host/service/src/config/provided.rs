@@ -52,8 +52,8 @@ pub(crate) fn address_policy(exceptions: &[AddressException]) -> Policy {
     Policy { allow, ..Policy::default() }
 }
 
-/// Leaves space for a byte order mark and a line break.
-pub(crate) const MAX_SECRET_FILE_BYTES: u64 = MAX_SECRET_BYTES as u64 + 5;
+/// Leaves space for a byte order mark and a line break, in UTF-16.
+pub(crate) const MAX_SECRET_FILE_BYTES: u64 = 2 * (MAX_SECRET_BYTES as u64 + 3);
 
 fn read_secret(name: &str, path: &Path) -> Result<SecretValue, FileError> {
     let bytes = read_private(path, MAX_SECRET_FILE_BYTES)?;

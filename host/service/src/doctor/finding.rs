@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use eigenshift_types::Printable;
+
 use crate::Progress;
 
 /// The outcome of a check, with its line of the report.
@@ -46,7 +48,7 @@ impl Report {
             Finding::Failed(text) => ("BAD ", text),
         };
         self.failures += usize::from(matches!(finding, Finding::Failed(_)));
-        let line = format!("{verdict}  {label}: {}", text.replace(char::is_control, " "));
+        let line = format!("{verdict}  {label}: {}", Printable::Blanked.of(text));
         (self.progress)(&line);
         self.text += &(line + "\n");
     }

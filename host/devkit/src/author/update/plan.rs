@@ -10,7 +10,7 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
-use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
+use eigenshift_env::files::{FileError, decode, file_error, file_io_error, read_bounded};
 use eigenshift_env::replace::{Access, rewrite};
 
 use crate::author::error::AuthorError;
@@ -132,8 +132,9 @@ impl Vendored {
 
     /// Returns the changes, in the order in which they must be applied.
     pub fn plan(&self, discards_edits: bool) -> Result<Vec<Change>, AuthorError> {
-        let record = self.read(&self.checksums)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let originals = self.originals(record.as_deref())?;
+        let record = self.read(&self.checksums)?.map(|bytes| decode(&bytes)).transpose();
+        let record = record.map_err(|why| file_error(&self.root.join(self.prefix).join(&self.checksums), why))?;
+        let originals = self.originals(record.as_deref().map(String::as_str))?;
         let files: BTreeMap<&str, &str> =
             self.files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
         let names: BTreeSet<&str> = files.keys().chain(originals.keys()).copied().collect();
