@@ -20,13 +20,14 @@
 //! - This crate depends on neither `eigenshift-ledger` nor `eigenshift-consensus`, not even indirectly.
 //! - A response leaves it only after the signing guard has persisted it, and never conflicts with an earlier one, unless the operator
 //!   has unlocked the question.
-//! - Once it is constructed, only [`Authority::admit_version`] adds a version. Only the one [`OperatorControl`] changes the publishers,
-//!   opens a lock, or consents to weaker terms.
+//! - Once it is constructed, only [`Authority::admit_version`] adds a version: one that the operator has configured, or that the
+//!   operator's publishers have signed.
+//! - Only the one [`OperatorControl`] changes the publishers, opens a lock, or consents to weaker terms.
 //! - Other crates can read the guard, prune it and close it. None of that permits a signature.
 //!
 //! # Not here
 //! Which tasks to respond to, and the delivery of responses (`eigenshift-engine`); the key of the transactions' sender
-//! (`eigenshift-engine-outbox`).
+//! (`eigenshift-engine-outbox`); the approvals of a version's permissions, which the store keeps (`eigenshift-node`).
 
 pub mod attempt;
 pub mod batch;
@@ -62,7 +63,6 @@ use eigenshift_engine_logic::versions::BundleStore;
 use eigenshift_engine_reads::Reads;
 use eigenshift_env::cache::Cache;
 use eigenshift_env::coalescer::Coalescer;
-use eigenshift_env::json_file::JsonFile;
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::recovery::Recovery;
 use eigenshift_types::{
@@ -80,7 +80,7 @@ use self::pins::{Pins, TermsError};
 use self::refusal::NoResponse;
 use self::terms::{FREE_REFERENCE_LAG, Terms};
 use self::trust::Trust;
-use crate::guard::Guard;
+use crate::guard::OwnedGuard;
 use crate::guard::locks::Question;
 use crate::versions::LoadedVersions;
 
@@ -101,13 +101,11 @@ pub struct Sources {
     /// Whether only contract events create tasks.
     pub events_only: bool,
     pub chain: Arc<dyn Chain>,
-    pub guard: Guard,
+    pub guard: OwnedGuard,
     /// Empty, or the version that the operator has configured.
     pub versions: Arc<LoadedVersions>,
     /// None for native logic.
     pub store: Option<Arc<dyn BundleStore>>,
-    /// The history of the versions. Its field `configured` lists the bundles that the operator has configured earlier.
-    pub version_history: JsonFile,
     pub reads: Arc<Reads>,
     /// The Raft group's recovery from an old copy of the data.
     pub recovery: watch::Receiver<Option<Recovery>>,

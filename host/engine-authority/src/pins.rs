@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::contract::{Contract, ContractTerms};
 use super::joins::PinnedCluster;
 use super::terms::{self, DEFAULT_MIN_THRESHOLD, OtherQuorums, Requirement, Terms};
-use crate::guard::{Guard, GuardError};
+use crate::guard::{Guard, GuardError, OwnedGuard};
 
 /// A command that fetches the settings and then proposes a change takes less than this.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
@@ -132,13 +132,14 @@ pub struct Pins {
 impl Pins {
     pub fn new(
         env: Env,
-        guard: Guard,
+        guard: &OwnedGuard,
         pool: Pool,
         contract: Contract,
         cooldown: Duration,
         minimum: Option<u8>,
     ) -> Self {
         let first_minimum = minimum.unwrap_or(u8::MAX).min(DEFAULT_MIN_THRESHOLD);
+        let guard = Guard::clone(guard);
         Self { env, guard, pool, contract, cooldown, first_minimum, memory: Arc::default(), writing: Arc::default() }
     }
 

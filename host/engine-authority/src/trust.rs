@@ -7,9 +7,6 @@ use eigenshift_engine_logic::versions::LoadFailure;
 use eigenshift_env::cache::Cache;
 use eigenshift_types::publishers::{Publication, Publishers, Shortfall};
 use eigenshift_types::{Address, B256, Service, frame, keccak256};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::Authority;
 use super::candidate::Cluster;
@@ -104,17 +101,6 @@ impl Authority {
         let is_approved = self.store().is_ok_and(|store| store.is_approved(digest));
         let was_configured = is_approved && self.pins.read(|record| record.unsigned.contains(&digest)) == Ok(true);
         self.trust.lock().check(digest, signature, was_configured)
-    }
-
-    /// Reads the history of the versions, and trusts again the bundles that it lists as configured.
-    pub async fn read_version_history<History: DeserializeOwned>(&self) -> Option<History> {
-        let stored: Value = self.own.version_history.read().await?;
-        let history = History::deserialize(&stored);
-        let history =
-            history.inspect_err(|error| tracing::warn!("ignoring the plugin's version history: {error}")).ok()?;
-        let configured = stored.get("configured").and_then(|digests| BTreeSet::<B256>::deserialize(digests).ok());
-        self.trust.lock().configured.extend(configured.unwrap_or_default());
-        Some(history)
     }
 
     /// Trusts and approves a stored bundle if it equals the configured one, apart from line endings. Returns whether it does.

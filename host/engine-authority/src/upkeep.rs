@@ -6,7 +6,7 @@ use crate::guard::{Floor, Guard, GuardError};
 
 impl Authority {
     /// Other crates can only read the guard, and close it.
-    pub const fn guard(&self) -> &Guard {
+    pub fn guard(&self) -> &Guard {
         &self.own.guard
     }
 

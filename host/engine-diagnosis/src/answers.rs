@@ -5,12 +5,11 @@ use std::fmt;
 
 use eigenshift_env::Clock;
 use eigenshift_env::cache::Cache;
-use eigenshift_types::{Outcome, Printable};
+use eigenshift_types::{B256, Bytes, NodeId, Outcome, Printable, ResponseKey, SignedResponse, TaskIndex};
 
 use crate::{Event, Subscriber};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, SignedResponse, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 /// What one operator did with one task, as its own node reports it.

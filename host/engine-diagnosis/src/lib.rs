@@ -7,7 +7,8 @@
 //! - [`failures`]: counts and logs the failures of a retry loop. [`times`]: latencies.
 //! - [`causes`]: the vocabulary. [`reason`]: a cause with its text, and how the ledger stores both.
 //! - [`rules`]: finds the first cause of one question. [`headline`]: sums up all of them.
-//! - [`tally`]: what the contract says about its questions.
+//! - [`tally`]: what the contract says about its questions. [`stories`]: one question, as people look it up.
+//! - [`outvoted`]: notices results that differ from this node's responses. [`evidence`]: stores proofs that an operator signed twice.
 //!
 //! # Guarantees
 //! - Findings, answers and history change only through an [`Event`]. They are bounded, and in memory only.
@@ -21,12 +22,15 @@ pub mod answers;
 pub mod causes;
 pub mod counters;
 mod event;
+pub mod evidence;
 pub mod failures;
 pub mod findings;
 pub mod headline;
 pub mod history;
+pub mod outvoted;
 pub mod reason;
 pub mod rules;
+pub mod stories;
 pub mod tally;
 pub mod times;
 

@@ -5,7 +5,6 @@ mod rollout;
 mod sender;
 mod shared_map;
 pub(crate) mod stakes;
-mod stories;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -22,7 +21,7 @@ use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::schemas;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, CollectTree, Epoch, NodeId, OperatorId, OperatorSet,
-    Outcome, Quorums, Service, TaskIndex, U256,
+    Outcome, Printable, Quorums, Service, TaskIndex, U256,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +33,10 @@ use eigenshift_engine_logic::versions::Asks;
 use crate::health::Contacts;
 use eigenshift_engine_diagnosis::counters::outcome_name;
 pub use eigenshift_engine_diagnosis::history::{Activation, History, HistoryPoint, Range};
+pub use eigenshift_engine_diagnosis::stories::{
+    AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
+    QuestionSearch, QuestionState, Story,
+};
 use eigenshift_engine_diagnosis::times::TaskTimes;
 pub use eigenshift_engine_outbox::spending::{PendingStatus, SpendingStatus};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
@@ -46,10 +49,6 @@ pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, Pro
 pub use sender::SenderStatement;
 pub use shared_map::{StateEntry, StatePage, StateProof, StateStatus};
 pub use stakes::NeededOperator;
-pub use stories::{
-    AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
-    QuestionSearch, QuestionState, Story,
-};
 pub use terms::TermsStatus;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +228,10 @@ impl TaskStatus {
         let (phase, outcome) = match &task.phase {
             Phase::Open => ("open", None),
             Phase::Submitting => ("submitting", None),
+            // The ledger checks only the length of a member's reason.
+            Phase::Closed(outcome @ Outcome::Failed { reason }) => {
+                (outcome_name(outcome), Some(Outcome::Failed { reason: Printable::Blanked.of(reason) }))
+            }
             Phase::Closed(outcome) => (outcome_name(outcome), Some(outcome.clone())),
         };
         Self {

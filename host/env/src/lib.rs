@@ -14,7 +14,7 @@
 //! - [`database`]: redb databases on the disk of an [`Env`].
 //! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory. [`replace`]: write them atomically.
 //! - [`json_file`]: a node's small files. [`cache`]: a shared LRU cache. [`coalescer`]: lets concurrent callers share a message.
-//! - [`Backoff`]: the delays between retries.
+//! - [`workers`]: one task for each key. [`Backoff`]: the delays between retries.
 //! - [`boxed`], [`thread_safe!`]: keep asynchronous code quick to compile.
 //! - [`real`], [`sim`]: the two implementations.
 //!
@@ -51,6 +51,7 @@ pub mod replace;
 pub mod sim;
 mod thread_safe;
 pub mod threads;
+pub mod workers;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -4,15 +4,14 @@ use alloy_primitives::keccak256;
 use eigenshift_aggregation::check_certificate;
 use eigenshift_types::{Certificate, frame};
 
-use crate::apply;
 pub use crate::cache::Cache;
 use crate::cache::certificate_id;
 pub use crate::entry::{Halt, LedgerEntry, Payload};
 use crate::invariants::violation;
-use crate::prepare;
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::state::{CHECKPOINT_INTERVAL, State, Task};
+use crate::{apply, prepare};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -42,7 +41,7 @@ pub struct Machine {
     state: State,
     cache: Cache,
     halted: Option<Halt>,
-    /// Whether the last snapshot violated an invariant, as a forged one may. Only debug builds check that.
+    /// Whether the last snapshot or the inherited queue violated an invariant, as a forged one may. Only debug builds check that.
     is_forged: bool,
 }
 
@@ -103,6 +102,7 @@ impl Machine {
             return halt.into();
         }
         let ends = self.state.ends;
+        let was_empty = self.state.cluster.is_none();
         match apply::entry(&mut self.state, &mut self.cache, entry) {
             Ok(reply) => {
                 if let (Payload::Command(bytes), Reply::Accepted(_)) = (&entry.payload, &reply) {
@@ -118,6 +118,7 @@ impl Machine {
                     self.state.digests.clear();
                     self.cache.prune(&self.state);
                 }
+                self.is_forged |= cfg!(debug_assertions) && was_empty && violation(&self.state).is_some();
                 debug_assert!(self.state.ends >= ends, "entry {} lowers the count of ended tasks", entry.index);
                 debug_assert_eq!(
                     violation(&self.state).filter(|_| !self.is_forged),

@@ -352,7 +352,8 @@ impl State {
     }
 }
 
-/// Truncates a reason to [`MAX_REASON_BYTES`] and replaces control characters.
+/// Truncates a reason to [`MAX_REASON_BYTES`] and replaces control characters. The result is replicated state, so this rule
+/// cannot change: readers make it [printable](eigenshift_types::Printable).
 #[must_use]
 pub fn short_reason(reason: &str) -> String {
     let fits = reason.char_indices().take_while(|(at, letter)| at + letter.len_utf8() <= MAX_REASON_BYTES);

@@ -18,6 +18,7 @@ pub mod locks;
 mod terms;
 mod unused;
 
+use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,8 +27,9 @@ use eigenshift_env::Env;
 use eigenshift_env::database::{Journaled, Shared};
 use eigenshift_env::disk::is_corruption;
 pub use eigenshift_types::SignedResponse;
-use eigenshift_types::TriggerId;
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodePublicKey, Service, TaskIndex, TaskSpec, frame, keccak256};
+use eigenshift_types::{
+    B256, BlockRef, Bytes, NodeId, NodePublicKey, Service, TaskIndex, TaskSpec, TriggerId, frame, keccak256,
+};
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -142,14 +144,33 @@ pub struct Guard {
     pub created_at_block: Option<u64>,
 }
 
+/// The right to build an [`Authority`](crate::Authority) on a guard. Only opening the file yields it, so a holder of a mere [`Guard`]
+/// cannot build a second authority, whose [`OperatorControl`](crate::control::OperatorControl) would open locks:
+///
+/// ```compile_fail,E0308
+/// # use eigenshift_engine_authority::{Authority, Sources};
+/// fn share(authority: &Authority, sources: &mut Sources) {
+///     sources.guard = authority.guard().clone();
+/// }
+/// ```
+pub struct OwnedGuard(Guard);
+
+impl Deref for OwnedGuard {
+    type Target = Guard;
+
+    fn deref(&self) -> &Guard {
+        &self.0
+    }
+}
+
 impl Guard {
     /// Opens the guard of `owner`. Creates the file only if `fresh` is true, which means that the node has just become a member. After an
     /// error the node must not sign.
     pub fn open(env: &Env, path: &Path, owner: Owner, service: Service, fresh: bool) -> Result<Self, GuardError> {
-        Self::open_at(env, path, owner, service, fresh, None)
+        Ok(Self::open_at(env, path, owner, service, fresh, None)?.0)
     }
 
-    /// Like [`Self::open`]. A file that this call creates stores `head` as [`Self::created_at_block`].
+    /// Like [`Self::open`], for the authority. A file that this call creates stores `head` as [`Self::created_at_block`].
     pub fn open_at(
         env: &Env,
         path: &Path,
@@ -157,7 +178,7 @@ impl Guard {
         service: Service,
         fresh: bool,
         head: Option<u64>,
-    ) -> Result<Self, GuardError> {
+    ) -> Result<OwnedGuard, GuardError> {
         if !fresh && !exists(env, path)? {
             return Err(GuardError::Missing);
         }
@@ -197,7 +218,7 @@ impl Guard {
             }
             Ok(None)
         })?;
-        Ok(Self {
+        Ok(OwnedGuard(Self {
             database: database.into(),
             service,
             group: Arc::default(),
@@ -206,7 +227,7 @@ impl Guard {
             cutoff: Arc::new(Cutoff::at(cutoff)),
             predecessor,
             created_at_block,
-        })
+        }))
     }
 
     /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use eigenshift_engine_authority::contract::Contract;
 use eigenshift_engine_authority::control::OperatorControl;
-use eigenshift_engine_authority::guard::{Guard, GuardError, Owner};
+use eigenshift_engine_authority::guard::{Guard, GuardError, OwnedGuard, Owner};
 use eigenshift_engine_authority::keys::{SigningKey, SigningKeys};
 use eigenshift_engine_authority::origin::OriginMemory;
 use eigenshift_engine_authority::pins::{Pins, Start};
@@ -12,6 +12,7 @@ use eigenshift_engine_authority::trust::Trust;
 use eigenshift_engine_authority::versions::LoadedVersions;
 use eigenshift_engine_authority::{Authority, Sources};
 use eigenshift_engine_diagnosis::Reporter;
+use eigenshift_engine_diagnosis::evidence::EvidenceStore;
 use eigenshift_engine_logic::long_calls::LongCalls;
 use eigenshift_engine_logic::long_calls::store::ResultStore;
 use eigenshift_engine_reads::Reads;
@@ -25,6 +26,7 @@ use eigenshift_types::CollectTree;
 use tokio_util::sync::CancellationToken;
 
 use super::{AvsOptions, StartError};
+use crate::bundles::activate::configured_earlier;
 use crate::context::applications::ApplicationTasks;
 use crate::context::claims::terms_of;
 use crate::context::members::known_accounts;
@@ -35,7 +37,6 @@ use crate::context::trial::Trial;
 use crate::context::{AvsContext, Pools};
 use crate::replication::ledger::LedgerClient;
 use crate::settings::terms::releases;
-use crate::tasks::aggregate::evidence::EvidenceStore;
 
 /// The file with the history of the plugin's versions.
 pub(super) const VERSIONS_FILE: &str = "versions.json";
@@ -59,10 +60,11 @@ pub(super) async fn open(env: &Env, options: &AvsOptions) -> Result<Opened, Star
     // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
     let is_fallback = options.bundles.as_ref().is_some_and(|store| store.starts_with_fallback());
     let configured = (!is_fallback).then(|| Arc::clone(&options.callbacks));
+    let earlier = configured_earlier(&options.file(env, VERSIONS_FILE)).await;
     let trust = Trust {
         publishers: options.publishers.clone(),
         first_bundle: options.first_bundle,
-        configured: configured.iter().map(|logic| logic.bundle_digest()).collect_tree(),
+        configured: configured.iter().map(|logic| logic.bundle_digest()).chain(earlier).collect_tree(),
     };
     let own_drafts = Arc::new(OriginMemory::default());
     let sources = Sources {
@@ -76,7 +78,6 @@ pub(super) async fn open(env: &Env, options: &AvsOptions) -> Result<Opened, Star
         guard,
         versions: Arc::new(configured.map(LoadedVersions::new).unwrap_or_default()),
         store: options.bundles.clone(),
-        version_history: options.file(env, VERSIONS_FILE),
         reads: Arc::clone(&reads),
         recovery: group.recovery(),
         origins: Arc::clone(&own_drafts),
@@ -113,7 +114,7 @@ pub(super) async fn open(env: &Env, options: &AvsOptions) -> Result<Opened, Star
     Ok(Opened { ctx, operator, own_drafts, evidence, result_store })
 }
 
-async fn open_guard(env: &Env, options: &AvsOptions) -> Result<Guard, GuardError> {
+async fn open_guard(env: &Env, options: &AvsOptions) -> Result<OwnedGuard, GuardError> {
     let owner = Owner { node: options.identity.node, key: options.node_key.public() };
     let env = env.clone();
     let path = options.guard.clone();
@@ -125,10 +126,10 @@ async fn open_guard(env: &Env, options: &AvsOptions) -> Result<Guard, GuardError
     if options.group.check_guard(guard.writes()).await { Ok(guard) } else { Err(GuardError::Closed) }
 }
 
-async fn open_pins(env: &Env, options: &AvsOptions, guard: &Guard) -> Result<Pins, GuardError> {
+async fn open_pins(env: &Env, options: &AvsOptions, guard: &OwnedGuard) -> Result<Pins, GuardError> {
     let AvsOptions { chain, service, io_pool, settings_pause, min_threshold, .. } = options;
     let contract = Contract::new(env.clone(), Arc::clone(chain), service.service_manager);
-    let pins = Pins::new(env.clone(), guard.clone(), io_pool.clone(), contract, *settings_pause, *min_threshold);
+    let pins = Pins::new(env.clone(), guard, io_pool.clone(), contract, *settings_pause, *min_threshold);
     // A new member has its ledger from the leader. Any other node's first start with this release pins what it has stored.
     let unsigned = |state: &State| {
         releases(state).into_iter().filter_map(|(bundle, signed)| signed.is_none().then_some(bundle)).collect()

@@ -9,6 +9,7 @@ use eigenshift_consensus::Group;
 use eigenshift_engine_authority::bls_key::BlsKey;
 use eigenshift_engine_authority::guard::GuardError;
 use eigenshift_engine_authority::terms::Terms;
+use eigenshift_engine_diagnosis::evidence::EvidenceError;
 use eigenshift_engine_logic::versions::BundleStore;
 use eigenshift_engine_logic::{Callbacks, Timer};
 use eigenshift_env::json_file::JsonFile;
@@ -20,7 +21,6 @@ use super::HostServices;
 use super::join::Urls;
 use crate::context::Timeouts;
 use crate::replication::replica::Replica;
-use crate::tasks::aggregate::evidence::EvidenceError;
 
 /// The inputs of [`start`](super::start()).
 pub struct AvsOptions {

@@ -248,6 +248,11 @@ struct CleanUpMarker {
     purged: Option<u64>,
 }
 
+/// The signed bundles that the operator had configured before this start.
+pub(crate) async fn configured_earlier(file: &JsonFile) -> BTreeSet<B256> {
+    file.read::<History>().await.unwrap_or_default().configured
+}
+
 /// Runs until the AVS stops. Native logic has no bundles.
 pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     let Some(store) = bundles.store.clone() else { return };
@@ -263,7 +268,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         audited: None,
         next_waiting_report: Duration::ZERO,
     };
-    let mut history: History = ctx.authority.read_version_history().await.unwrap_or_default();
+    let mut history: History = file.read().await.unwrap_or_default();
     ctx.trial.rolled_back.lock().clone_from(&history.rolled_back);
     driver.bundles.readings.lock().clone_from(&history.readings);
     let mut changes = ctx.ledger.changes();

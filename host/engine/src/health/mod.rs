@@ -8,7 +8,6 @@
 //! - this file: the interface to the other parts of the engine.
 //! - `own`: what this node knows about its own health. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint lags, or its clock is wrong. `contacts`: which members reply, and how fast.
-//! - [`outvoted`]: whether results differ from this node's responses.
 //! - [`rules`]: whether evidence accuses the leader. [`deadline`]: when work is overdue, and for how long long calls excuse that.
 //! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: gets them replaced.
 //! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
@@ -22,7 +21,6 @@ mod heads;
 pub(crate) mod impeach;
 pub(crate) mod inbound;
 pub(crate) mod judge;
-pub(crate) mod outvoted;
 mod own;
 pub(crate) mod reach;
 pub(crate) mod rules;
@@ -32,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::outvoted::Outvoted;
 use eigenshift_engine_diagnosis::{Event, Subscriber};
 use eigenshift_env::Clock;
 use eigenshift_ledger::command::HealthIssue;
@@ -52,7 +51,6 @@ pub(crate) use contacts::Contacts;
 use contacts::Latency;
 pub(crate) use heads::PeerHeads;
 use inbound::Silence;
-use outvoted::Outvoted;
 pub(crate) use own::ChainRead;
 use own::OwnHealth;
 pub(crate) use reach::reaches;

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
-use eigenshift_types::Printable;
 use eigenshift_types::logic::{EventFilter, Subscription};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{Address, B256, CollectTree, NodeId};
+use eigenshift_types::{Address, B256, CollectTree, NodeId, Printable};
 use serde::{Deserialize, Serialize};
 
 /// Longer reasons are truncated for display.

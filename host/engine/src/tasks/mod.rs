@@ -18,7 +18,7 @@
 //! - [`signer`]: batch signatures, and the state of locks. [`certificates`]: checks, holds and encodes certificates.
 //! - [`suspects`]: reports the failures of a bundle on trial that a rollback would fix.
 //! - [`errors`]: why a step failed.
-//! - [`runner`], `workers`: start and cancel the workers.
+//! - [`runner`]: starts and cancels the workers.
 //! - `outcomes`: logs and counts how tasks end.
 //!
 //! A folder imports only from folders before it in this order: `sources`, `validate`, `observe`, `signer`, `certificates`,
@@ -40,4 +40,3 @@ pub(crate) mod validate;
 pub(crate) mod verify;
 
 mod outcomes;
-mod workers;

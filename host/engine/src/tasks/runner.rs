@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use eigenshift_engine_diagnosis::times::Times;
+use eigenshift_env::workers::Workers;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::TaskIndex;
@@ -19,7 +20,6 @@ use crate::tasks::outcomes::Outcomes;
 use crate::tasks::respond::Responder;
 use crate::tasks::submit::Submitter;
 use crate::tasks::verify::Verifier;
-use crate::tasks::workers::Workers;
 
 pub(crate) struct Runner {
     pub ctx: Arc<AvsContext>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
 use eigenshift_engine_diagnosis::counters::Counter;
+use eigenshift_engine_diagnosis::evidence::EvidenceStore;
 use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
@@ -12,7 +13,6 @@ use tracing::Instrument;
 
 use crate::context::AvsContext;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
-use crate::tasks::aggregate::evidence::EvidenceStore;
 use crate::tasks::aggregate::window::policy_of;
 
 pub(crate) struct Certifier {

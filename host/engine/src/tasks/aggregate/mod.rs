@@ -7,5 +7,4 @@
 
 pub(crate) mod certify;
 pub(crate) mod collect;
-pub mod evidence;
 mod window;

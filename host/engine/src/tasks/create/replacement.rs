@@ -6,6 +6,7 @@ use eigenshift_engine_diagnosis::reason::Reason;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_types::NodeSignature;
+use futures::FutureExt;
 
 use super::TriggerError;
 use crate::context::AvsContext;
@@ -28,10 +29,11 @@ pub(super) async fn creating(
     });
     let Some(task) = contested else { return Ok(Command::creating(create, batch_size)) };
     let id = task.id();
-    let own = approve(ctx, origins, &task);
+    let check = is_genuine(ctx, origins, &task).boxed().shared();
+    let own = check.clone().map(|is_genuine| approve_unless(ctx, &task, is_genuine?));
     match approvals::collect::<messages::ApproveReplacement, RequestError>(ctx, &id, own).await {
         Ok(approvals) => Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals }),
-        Err(_) if is_genuine(ctx, origins, &task).await == Ok(true) => Err(TriggerError::NotNow(index_taken(&task))),
+        Err(_) if check.await == Ok(true) => Err(TriggerError::NotNow(index_taken(&task))),
         Err(error) => Err(TriggerError::not_now(error)),
     }
 }
@@ -47,7 +49,11 @@ pub(crate) async fn approve(
     origins: &OriginChecker,
     task: &Task,
 ) -> Result<NodeSignature, RequestError> {
-    if is_genuine(ctx, origins, task).await? {
+    approve_unless(ctx, task, is_genuine(ctx, origins, task).await?)
+}
+
+fn approve_unless(ctx: &AvsContext, task: &Task, is_genuine: bool) -> Result<NodeSignature, RequestError> {
+    if is_genuine {
         return Err(RequestError::not_now(index_taken(task)));
     }
     Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &task.id()))

@@ -1,11 +1,12 @@
 //! Single questions as teams and operators look them up: rows of a search, and the whole story of one.
 
-use eigenshift_engine_diagnosis::answers::SignedAnswer;
-use eigenshift_engine_diagnosis::causes::{Cause, Diagnosis};
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
+
+use crate::answers::SignedAnswer;
+use crate::causes::{Cause, Diagnosis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eigenshift_env::Env;
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::Env;
 
 struct Worker<Value> {
     value: watch::Sender<Value>,
@@ -17,7 +18,7 @@ struct Worker<Value> {
 }
 
 /// Dropping this cancels all workers.
-pub(crate) struct Workers<Key, Value> {
+pub struct Workers<Key, Value> {
     /// A finished worker stays here while its key is still passed to [`Workers::reconcile`], so that it is not restarted.
     wanted: BTreeMap<Key, Worker<Value>>,
     /// The locks of workers that were cancelled but are still running.

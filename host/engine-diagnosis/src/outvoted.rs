@@ -20,7 +20,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A task in which this operator was outvoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Loss {
+pub struct Loss {
     task: TaskIndex,
     /// A step depends on nothing but the events, so an endpoint is the only suspect.
     is_step: bool,
@@ -34,7 +34,7 @@ impl Loss {
 }
 
 #[derive(Default)]
-pub(crate) struct Outvoted {
+pub struct Outvoted {
     /// The payload's hash and the digest of each response, by its [`inputs`].
     computed: Cache<B256, (B256, B256), MAX_RESPONSES>,
     /// The latest warning, and when it was logged (monotonic).
