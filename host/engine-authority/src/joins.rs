@@ -173,6 +173,7 @@ mod tests {
         let signed = eigenshift_testing::ledger::Sim::empty().join(0, Default::default());
         let mut join = Credential::of(&signed, &signed.join.service, signed.join.cluster_id).unwrap();
         join.key = eigenshift_types::NodeKey::from_seed(&[seed; 32]).public();
+        join.operator = Address::ZERO;
         join.block = block;
         join
     }

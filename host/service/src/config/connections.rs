@@ -69,7 +69,7 @@ impl Endpoint {
             // Omit the path from the error: a user may have pasted the token in its place.
             let unreadable = |_| {
                 Error::InvalidInput(format!(
-                    "header {name:?}: name a readable text file of at most 8 KiB that holds its value"
+                    "header {name:?}: name a readable file of at most 8 KiB that holds its value as text"
                 ))
             };
             url.with_header(
