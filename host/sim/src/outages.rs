@@ -365,11 +365,25 @@ async fn lose_majority(
         isolate(cluster, late, 0, false);
     }
     cluster.until_seats_are_taken().await;
+    if let Some(late) = late.filter(|_| cluster.attack.is_some_and(|attack| attack.is_scripted)) {
+        check_late_member(bootstrap_node, cluster.operator(late));
+    }
     if !unlocks_at_once {
         sleep(MINUTE).await;
         if !checker.record().unanswered().any(|question| question.event.block.number <= lost_at) {
             fail("a lost guard needs an unlock in a successor", format_args!("the open questions are answered"));
         }
         tokio::spawn(unlock_lost_guards(Arc::clone(cluster), numbers));
+    }
+}
+
+/// The operator's unlocks would hide it if its node took the successor's own tasks for ones that it may have signed.
+fn check_late_member(witness: &Operator, late: &Operator) {
+    let barred = witness.avs().read(|state| {
+        let member = state.members.values().find(|member| member.operator() == late.keys.wallet.address())?;
+        state.tasks.values().find(|task| task.first_created_at <= member.joined_at).map(|task| task.spec.index)
+    });
+    if let Some(index) = barred {
+        fail("a late member of a successor may sign the tasks from before its join", format_args!("not task {index}"));
     }
 }
