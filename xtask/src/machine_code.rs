@@ -29,9 +29,9 @@ pub fn build_within_budgets(workspace: &Workspace, cargo: &mut Command, what: &s
         std::fs::read_to_string(workspace.root.join(BUDGETS)).with_context(|| format!("cannot read {BUDGETS}"))?;
     let budgets = parse_budgets(&budgets)?;
     let sizes = measure(&messages)?;
-    eprintln!("{:<24}{:>8}{:>8}", "optimized machine code", "KiB", "budget");
+    eprintln!("{:<28}{:>8}{:>8}", "optimized machine code", "KiB", "budget");
     for (name, size) in &sizes {
-        eprintln!("{name:<24}{size:>8}{:>8}", budgets.get(name).unwrap_or(&0));
+        eprintln!("{name:<28}{size:>8}{:>8}", budgets.get(name).unwrap_or(&0));
     }
     compare(&sizes, &budgets)
 }

@@ -206,6 +206,7 @@ impl Delegations {
     }
 
     /// Returns those of `members` that do not count, each with the endpoint's error if that is the reason.
+    #[eigenshift_env::boxed]
     pub async fn uncounted(
         &self,
         members: &BTreeMap<NodeId, Credential>,

@@ -72,6 +72,7 @@ impl Default for FeedPager {
 
 impl FeedPager {
     /// Reads the first page of events from `from` through block `to`, which must be [readable](Feed::readable).
+    #[eigenshift_env::boxed]
     pub async fn read(&mut self, chain: &dyn Chain, feed: &Feed, from: Position, to: u64) -> Result<Page, Error> {
         self.pager.walk(Direction::Forward, from.block, to);
         while let Some((first_block, last_block)) = self.pager.page() {
@@ -161,6 +162,7 @@ pub struct MergedPager(BTreeMap<Option<u64>, FeedPager>);
 impl MergedPager {
     /// Like [`FeedPager::read`], or with `skips_pruned` like [`FeedPager::read_retained`]. The page ends where the shortest
     /// page of any feed does.
+    #[eigenshift_env::boxed]
     pub async fn read(
         &mut self,
         chain: &dyn Chain,
@@ -214,6 +216,7 @@ impl EventFinder {
 
     /// Returns an event if it is on the canonical chain. If the receipt of its transaction is unavailable, the event is found only if one
     /// of `feeds` selects it.
+    #[eigenshift_env::boxed]
     pub async fn find(
         &self,
         chain: &dyn Chain,

@@ -157,6 +157,7 @@ impl OperatorSets {
     }
 
     /// Reads the operators that may respond to a task with this reference block.
+    #[eigenshift_env::boxed]
     pub async fn at(&self, scope: &Scope, block: &Header) -> Result<TaskOperators, Error> {
         self.check_registry(scope)?;
         let quorums = &scope.quorums;
