@@ -99,7 +99,10 @@ fn collect(api: &Value, item: &Value, name: &str, signatures: &mut Signatures) {
         "impl" if !at(inner, "/trait").is_null() => {
             let implemented = text(at(inner, "/trait"));
             let is_own = at(inner, "/blanket_impl").is_null() && at(inner, "/is_negative") != true;
-            if is_own && !UNSTABLE_TRAITS.contains(&implemented.as_str()) {
+            // `impl From<Item> for Private` is among the item's too, but no program can name it.
+            let target = at(api, &format!("/index/{}", at(inner, "/for/resolved_path/id")));
+            let is_nameable = target.is_null() || at(target, "/visibility") == "public";
+            if is_own && is_nameable && !UNSTABLE_TRAITS.contains(&implemented.as_str()) {
                 let entry = format!("{name}'s `impl {implemented} for {}`", text(at(inner, "/for")));
                 signatures.insert(entry, String::new());
             }
@@ -194,6 +197,21 @@ mod tests {
                 "Status::shown was `Option<String>`, and is `Option<Address>`"
             ]
         );
+    }
+
+    #[test]
+    fn an_implementation_counts_only_for_a_type_that_programs_can_name() {
+        let count = |visibility: &str| {
+            let block =
+                json!({ "trait": { "path": "From" }, "for": { "resolved_path": { "path": "Other", "id": 2 } } });
+            let index = json!({
+                "0": { "attrs": ["non_exhaustive"], "inner": { "enum": { "impls": [1] } } },
+                "1": { "inner": { "impl": block } },
+                "2": { "visibility": visibility },
+            });
+            of(&json!({ "index": index }), "0", false).len()
+        };
+        assert_eq!(["public", "crate"].map(count), [1, 0]);
     }
 
     #[test]
