@@ -102,10 +102,16 @@ impl Key<'_> {
     }
 }
 
+/// Whether this is the id of a local chain, such as anvil's.
+#[must_use]
+pub fn is_development_chain(chain_id: u64) -> bool {
+    DEVELOPMENT_CHAINS.contains(&chain_id)
+}
+
 /// Returns those of `keys` whose secret is public, each once. Always empty on a development chain, for which these keys are meant.
 #[must_use]
 pub fn known_keys<'a>(chain_id: u64, keys: impl IntoIterator<Item = Key<'a>>) -> Vec<KnownKey> {
-    if DEVELOPMENT_CHAINS.contains(&chain_id) {
+    if is_development_chain(chain_id) {
         return Vec::new();
     }
     let mut known = Vec::new();

@@ -17,7 +17,7 @@ use super::Authority;
 use super::candidate::{Candidate, Cluster};
 use super::keys::SigningKey;
 use super::refusal::{NoResponse, Unsigned, call_failed};
-use super::stakes::check_reorged_out;
+use super::stakes::{check_not_alone, check_reorged_out};
 use super::warrant::{Draft, Warrant};
 use crate::guard::locks::{Answer, Permit, Question, Stored};
 use crate::guard::{GuardError, GuardedTask};
@@ -219,6 +219,9 @@ impl Attempt<'_> {
             origin.check_slot_block().await?;
             let (own, origin) = try_join(stakes, origin.check().map(Ok)).await?;
             origin?;
+            if logic.shared_state().is_some() {
+                check_not_alone(authority.own.service.chain_id, &own, &candidate.spec.quorums, authority.own.account)?;
+            }
             set = Some(own);
         } else if candidate.spec.table_time.is_some() {
             // An operator table may expire during a long call.

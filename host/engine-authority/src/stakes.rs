@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use eigenshift_bls::Scheme;
+use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_engine_logic::observed::MAX_LOGGED_AGE;
-use eigenshift_engine_reads::operator_sets::{OTHER_REGISTRY, Scope, is_same_registry};
-use eigenshift_types::{BlockRef, OperatorSet, Quorums, TaskSpec};
+use eigenshift_engine_reads::operator_sets::{OTHER_REGISTRY, Scope, is_same_registry, missing_stake};
+use eigenshift_types::{Address, BlockRef, OperatorSet, Quorums, TaskSpec};
 
 use super::Authority;
 use super::candidate::{Candidate, Claims, Cluster};
@@ -35,6 +36,22 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
         ));
     }
     Ok(header)
+}
+
+/// Refuses a step of shared state that this operator would certify alone. Later members download the map and never recompute it, so one
+/// faulty endpoint would spoil every later root.
+pub(crate) fn check_not_alone(
+    chain_id: u64,
+    set: &OperatorSet,
+    quorums: &Quorums,
+    account: Address,
+) -> Result<(), NoResponse> {
+    if is_development_chain(chain_id) || missing_stake(set, quorums, [account].into_iter()).is_some() {
+        return Ok(());
+    }
+    Err(NoResponse::never(
+        "this operator would certify the shared map alone: register more operators, or raise the threshold above its share",
+    ))
 }
 
 impl Authority {
@@ -168,5 +185,23 @@ impl Authority {
             )));
         }
         Ok(own.set)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::{Sim, block};
+
+    use super::*;
+
+    #[test]
+    fn an_operator_that_meets_the_threshold_alone_signs_a_step_only_on_a_development_chain() {
+        let set = Sim::empty().ecdsa_set(block(1));
+        let share = u8::try_from(100 / set.operators.len()).unwrap();
+        let signs = |chain_id, threshold| {
+            let quorums = Quorums { numbers: vec![0], thresholds: vec![threshold] };
+            check_not_alone(chain_id, &set, &quorums, set.operators[0].address).is_ok()
+        };
+        assert_eq!([signs(1, share), signs(1, share + 1), signs(31_337, share)], [false, true, true]);
     }
 }

@@ -153,19 +153,6 @@ pub struct EventLog {
     pub log_index: u32,
 }
 
-impl EventLog {
-    /// Returns the event's fields, or `None` if it is another event, or does not have the fields of `E`.
-    ///
-    /// Prefer [`decode_lossy`](Self::decode_lossy). This function also skips an event with invalid UTF-8, and overlapping
-    /// offsets can exhaust its memory. It keeps that behaviour, because the roots of existing maps depend on it.
-    #[must_use]
-    pub fn decode<E: alloy_sol_types::SolEvent>(&self) -> Option<E> {
-        let event = E::decode_raw_log_validate(self.topics.iter().copied(), &self.data).ok()?;
-        // ERC-20 and ERC-721 give `Transfer` the same signature, and differ in the number of topics.
-        (<E::TopicList as alloy_sol_types::TopicList>::COUNT == self.topics.len()).then_some(event)
-    }
-}
-
 /// The header of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_devkit::author::call_gas;
+use eigenshift_devkit::author::defaults;
 use eigenshift_devkit::author::project::Project;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error};
@@ -41,7 +41,8 @@ pub(super) fn origin(source: &Source) -> PathBuf {
     source.to_string().into()
 }
 
-/// Reads the version to sign: a project's folder, a component with its manifest, or an earlier release.
+/// Reads the version to sign: a project's folder, a component with its manifest, or an earlier release. A manifest file gets its
+/// [safe values](defaults) first.
 pub(super) async fn read_bundle(
     source: &Source,
     manifest: Option<&Path>,
@@ -69,7 +70,14 @@ pub(super) async fn read_bundle(
     let manifest_path = project.as_ref().map_or(&origin, |project| &project.manifest);
     let manifest =
         Manifest::parse_new(bundle.manifest()).map_err(|error| file_error(manifest_path, error.without_file()))?;
-    if let Some(warning) = call_gas::warning(&manifest) {
+    let (bundle, manifest) = match project {
+        Some(project) if block_in_place(|| defaults::pin(&project)).map_err(eigenshift_devkit::Error::from)? => {
+            let completed = block_in_place(|| project.bundle()).map_err(eigenshift_devkit::Error::from)?;
+            (completed.bundle, completed.manifest)
+        }
+        _ => (bundle, manifest),
+    };
+    if let Some(warning) = defaults::gas_warning(&manifest) {
         logs::warn(&warning);
     }
     Ok((bundle, manifest))

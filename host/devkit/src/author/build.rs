@@ -16,7 +16,7 @@ use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
 
 use super::bindings::{self, Artifact};
-use super::call_gas;
+use super::defaults;
 use super::error::AuthorError;
 use super::inspect::print_effects;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
@@ -60,7 +60,7 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
             eprintln!("warning: {warning}");
         }
     }
-    call_gas::pin(&Project::at(&folder))?;
+    defaults::pin(&Project::at(&folder))?;
     show(&folder, language)
 }
 
@@ -145,9 +145,13 @@ fn major(version: &str) -> Option<u32> {
     version.strip_prefix('v')?.split('.').next()?.parse().ok()
 }
 
+pub(super) fn is_task_source(report: &Report) -> bool {
+    report.exports.iter().any(|export| export.name.starts_with(TASK_SOURCE))
+}
+
 /// Fails if a node would refuse the component even with all grants.
 fn check(report: &Report, manifest: &Manifest) -> Result<(), LoadError> {
-    if !manifest.triggers.is_empty() && !report.exports.iter().any(|export| export.name.starts_with(TASK_SOURCE)) {
+    if !manifest.triggers.is_empty() && !is_task_source(report) {
         return Err(LoadError::TriggerWithoutSource);
     }
     report.check_chain_events(manifest)?;
@@ -208,7 +212,7 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     if let Some(message) = unlisted_message(&unlisted_imports(&report, &manifest), language) {
         eprintln!("{message}");
     }
-    if let Some(warning) = call_gas::warning(&manifest) {
+    if let Some(warning) = defaults::gas_warning(&manifest) {
         eprintln!("warning: {warning}");
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! `eigenshift plugin new|build|test|inspect`: the commands for plugin authors.
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
+//!   `defaults` writes safe values into its manifest.
 //!   `ruint` chooses the version of that crate for a project in Rust. `update` renews its SDK and Solidity library.
 //! - `bindings` generates code from a compiled contract. `library` writes the Solidity library. `contract` deploys
 //!   the project's contract, and asks it the questions of `tasks.toml`. `gas` has the rules of the launch's chain.
@@ -17,10 +18,10 @@ mod anchor;
 pub mod bindings;
 mod build;
 mod bytes;
-pub mod call_gas;
 mod capture;
 mod chain;
 pub(crate) mod contract;
+pub mod defaults;
 mod error;
 mod event;
 mod exchange;

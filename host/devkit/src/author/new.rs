@@ -156,6 +156,7 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
         recipe.summary
     };
+    super::defaults::write(&super::project::Project::at(&folder), false)?;
     if args.template.is_empty() && args.contract.is_none() {
         eprintln!(
             "note: this project has no contract. For the recommended one, which charges for answers, add `--template paid`"

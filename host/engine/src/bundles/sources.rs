@@ -32,7 +32,8 @@ pub(super) enum Obstacle {
     )]
     FormerLag(u64),
     #[error(
-        "the cluster has assigned task index {0}: set `first-index` above it, and add that to the contract's indexes"
+        "the cluster has assigned task index {0}: set `first-index` above it, and add that to the contract's indexes; \
+         if the plugin returns none, write `numbering = \"cluster\"`"
     )]
     UsedIndex(TaskIndex),
 }

@@ -25,8 +25,10 @@ pub struct SourceChain {
     /// A new version cannot change it while both versions have event triggers on the chain.
     #[serde(with = "Lag")]
     pub lag: Duration,
-    /// Whether operators also wait until the chain has finalized the blocks that they read.
+    /// Whether operators also wait until the chain has finalized the blocks that they read. If the key is missing, the commands add
+    /// it with true.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = null)))]
     pub finalized: bool,
 }
 

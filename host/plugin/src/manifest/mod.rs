@@ -428,8 +428,8 @@ pub struct Manifest {
     #[serde(default, with = "One::<Line<128>>")]
     pub publisher: Option<String>,
     /// Who assigns task indexes. With `cluster`, the plugin returns none. With `contract`, its indexes must be below
-    /// 2^31, and the cluster numbers all other tasks from there. Without this key, nodes infer it
-    /// from the plugin's tasks.
+    /// 2^31, and the cluster numbers all other tasks from there. If the key is missing and the plugin has triggers, the
+    /// commands add it with `contract`. For a stored bundle without it, nodes infer it.
     #[serde(default, deserialize_with = "numbering")]
     #[cfg_attr(feature = "schema", schemars(with = "NumberingName", extend("default" = null)))]
     pub numbering: Option<Numbering>,
@@ -437,9 +437,10 @@ pub struct Manifest {
     /// versions. Needs `numbering = "contract"`.
     #[serde(default, rename = "first-index", with = "Number::<0, 2_147_483_647>")]
     pub first_index: TaskIndex,
-    /// Whether the cluster may roll this version back automatically. Set it to false if the earlier versions are
-    /// faulty: once it is active, operators sign nothing new under them.
+    /// Whether the cluster may return to the previous version automatically, if this one fails its trial. With false, operators sign
+    /// nothing new under earlier versions once it is active. If the key is missing, the commands add it with false.
     #[serde(default = "default_rollback")]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = null)))]
     pub rollback: bool,
     /// Whether operators compare the results of `respond` first, and sign only one that the threshold's stake has reported.
     /// A response may then have 4,096 bytes. Only for plugins of `AvsBase`. It is the default for those that use `http` or
@@ -452,7 +453,7 @@ pub struct Manifest {
     #[serde(default, rename = "handles-node-errors")]
     pub handles_node_errors: bool,
     /// The gas limit of each contract call that the plugin makes, on every chain. Operators need an endpoint that grants this much, and
-    /// some clients grant no more than 16 million. If the key is missing, `plugin build` adds it with that value. Needs `chain` or `chains`
+    /// some clients grant no more than 16 million. If the key is missing, the commands add it with that value. Needs `chain` or `chains`
     /// in `imports`.
     #[serde(default = "default_call_gas", rename = "call-gas", with = "Number::<1_000_000, MAX_CALL_GAS>")]
     pub call_gas: u64,

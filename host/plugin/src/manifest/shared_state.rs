@@ -26,7 +26,8 @@ pub struct StateTable {
     #[serde(with = "Number::<1, 100_000>")]
     pub blocks_per_step: u64,
     /// Whether steps end only between transactions, so that no root describes half of one. A step may then have more events than
-    /// `events-per-step`, and call `step` several times.
+    /// `events-per-step`, and call `step` several times. The commands add the key with true, and refuse false.
+    #[cfg_attr(feature = "schema", schemars(extend("default" = null)))]
     pub whole_transactions: bool,
     /// Whether `step` may read the headers of its events' blocks, for their timestamps. It costs each operator one request for each
     /// block with events.

@@ -15,17 +15,17 @@ pub(super) fn state_signers(facts: &Facts) -> Outcome {
     let Some(StateFacts { steps, .. }) = facts.state else { return ok(NO_STATE) };
     let Some(settings) = &facts.settings else { return no_settings() };
     let fix = if steps.root.is_zero() {
-        "have several operators register before any of them starts its node"
+        "add operators"
     } else {
         "add operators; then compare the root with a replay of the logs, or let the contract call `_resetState`"
     };
     let weights = weights(facts);
     if matches!(margin(&weights, &settings.quorums), Margin::Empty) {
-        return warning("the first operator to join would certify the map's history alone", fix);
+        return warning("no step is certified until several operators have registered", fix);
     }
     let is_enough = |one: &Address| reach(&weights, &settings.quorums, |operator: Address| operator == *one);
     match weights.keys().copied().find(is_enough) {
-        Some(operator) => warning(format!("{operator} certifies the map alone, and later roots build on it"), fix),
+        Some(operator) => warning(format!("{operator} meets the threshold alone, so its node signs no step"), fix),
         None => ok("no operator can certify a root alone"),
     }
 }

@@ -58,11 +58,3 @@ fn events_decode_as_in_the_other_languages() {
         assert_eq!(encoded_fields(text("event"), &log), case["fields"].as_str().map(bytes), "{}", text("name"));
     }
 }
-
-#[test]
-fn decode_still_skips_invalid_text_so_that_existing_maps_keep_their_roots() {
-    let mut log = testing::event(1, &Memo { from: Default::default(), text: String::new(), amount: 7 });
-    log.data = bytes("40 7 1 <c3");
-    assert!(log.decode::<Memo>().is_none());
-    assert!(log.decode_lossy::<Memo>().is_some());
-}
