@@ -89,6 +89,12 @@ impl Network {
         NETWORKS.into_iter().find(|network| network.chain_ids.contains(&chain_id)).unwrap_or(OTHER)
     }
 
+    /// Whether the chain is known to have `finalized` blocks. Every chain of [`NETWORKS`] has them.
+    #[must_use]
+    pub const fn finalizes(self) -> bool {
+        !self.chain_ids.is_empty()
+    }
+
     #[must_use]
     pub fn max_spending_per_day(self) -> U256 {
         U256::from(self.max_coins_per_day) * U256::from(GWEI * GWEI)

@@ -11,7 +11,8 @@ pub const MAX_ENDPOINT_LAG_BLOCKS: u64 = 64;
 pub const MAX_ENDPOINT_LAG_TIME: Duration = Duration::from_secs(60);
 
 /// Depth at which a block counts as final on a chain that does not finalize blocks. Ethereum needs 64 to 96. It does not follow
-/// the chain's pace, because leader and operators must agree on which blocks are confirmed.
+/// the chain's pace, because leader and operators must agree on which blocks are confirmed. On a chain that is known to
+/// finalize, [`Chain::finalized`] reports an outage instead, so this depth never applies there.
 const ASSUMED_FINAL_DEPTH: u64 = 128;
 
 /// Number of the latest block that no reorg is expected to replace.

@@ -12,6 +12,7 @@ use futures::FutureExt;
 use super::convert::{self, request_error};
 use super::view::{Head, Stamp};
 use super::{Connection, EthereumChain};
+use crate::networks::Network;
 use crate::{Error, Header};
 
 /// On a regular chain whose finality takes at least this many blocks, `finalized` is not read at every block.
@@ -192,6 +193,12 @@ impl EthereumChain {
             // Report an outage. Otherwise callers would fall back to a fixed depth, which can be far short of finality.
             Ok(None) | Err(Error::Refused { .. }) if connection.finalized.lock().is_some() => {
                 Err(Error::Unavailable("the endpoint has stopped returning the block `finalized`".to_owned()))
+            }
+            Ok(None) | Err(Error::Refused { .. }) if Network::of(connection.chain_id).finalizes() => {
+                Err(Error::Unavailable(format!(
+                    "chain {} finalizes blocks, but the endpoint does not return the block `finalized`",
+                    connection.chain_id
+                )))
             }
             Ok(None) => Err(Error::NotFinalized),
             Err(error) => Err(error),

@@ -772,6 +772,20 @@ async fn a_missing_finalized_block_is_an_outage_once_the_endpoint_has_had_one() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_missing_finalized_block_is_always_an_outage_on_a_chain_that_finalizes() {
+    for missing in [|| Reply::Result(Value::Null), || Reply::Error(json!({"code": -32000, "message": "m"}))] {
+        let script = move |method: &str, params: &Value| match method {
+            // Base.
+            "eth_chainId" => Some(Reply::Result(json!("0x2105"))),
+            _ => (params[0] == "finalized").then(missing),
+        };
+        let error = chain(idle(), script).await.finalized().await.unwrap_err();
+        assert!(matches!(error, Error::Unavailable(_)), "{error}");
+        assert!(error.to_string().contains("`finalized`") && error.to_string().contains("another endpoint"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_range_of_logs_is_narrowed_whatever_status_its_refusal_has() {
     for (status, code) in [(400, -32602), (500, -32000), (503, -32005)] {
         let chain = chain(idle(), move |method, params| {

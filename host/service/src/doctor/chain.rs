@@ -2,6 +2,7 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::avs_base::responseWindowCall;
+use eigenshift_chain::networks::Network;
 use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, Amount};
 
@@ -34,6 +35,13 @@ pub(super) async fn check_endpoints(operator: &Operator, report: &mut Report) {
     }
     let Ok(head) = head else { return };
     report.add(&label("clock"), check_clock(env.clock.unix_ms() / 1000, head.timestamp));
+    if Network::of(avs.chain_id).finalizes()
+        && let Err(error) = chain.finalized().await
+    {
+        let why =
+            format!("questions wait until the first healthy endpoint in `rpc` returns the block `finalized`: {error}");
+        report.add(&label("finality"), Failed(why));
+    }
     let start_block = avs.cluster.as_ref().and_then(|cluster| cluster.start_block);
     if let Some(start) = start_block.filter(|start| *start > head.block.number) {
         report
