@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use eigenshift_chain::rewards;
 use eigenshift_consensus::Group;
-use eigenshift_engine::avs::start_block::with_reorg_margin;
+use eigenshift_engine::avs::start_block::{with_open_questions, with_reorg_margin};
 use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::logic::versions::BundleStore;
 use eigenshift_engine::settings::{deadline_problem, terms_of};
@@ -121,8 +121,9 @@ struct Entry<'a> {
     /// The node's role in a recovery that it has not finished. It overrides `entrance`.
     recovery: Option<&'a Role>,
     captured_head: Option<u64>,
-    /// This and the threshold apply to a cluster that the node bootstraps.
+    /// This and the following fields apply to a cluster that the node bootstraps.
     deadline: Deadline,
+    takes_open_questions: bool,
     publisher_threshold: u32,
 }
 
@@ -157,6 +158,7 @@ impl Start {
             min_threshold,
             cluster_settings: _,
             deadline,
+            takes_open_questions,
             first_bundle,
             publisher_threshold,
             cluster_publisher_threshold,
@@ -226,6 +228,7 @@ impl Start {
             recovery: pending.map(|plan| &plan.role),
             captured_head,
             deadline,
+            takes_open_questions,
             publisher_threshold: cluster_publisher_threshold,
         };
         let record = self.enter_cluster(&applicant, callbacks.as_ref(), entry).await?;
@@ -305,7 +308,8 @@ impl Start {
         logic: &dyn Callbacks,
         entry: Entry<'_>,
     ) -> Result<Record, NodeError> {
-        let Entry { entrance, known, recovery, captured_head, deadline, publisher_threshold } = entry;
+        let Entry { entrance, known, recovery, captured_head, deadline, takes_open_questions, publisher_threshold } =
+            entry;
         // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
         // contracts.
         let predecessor = known.as_ref().map(|previous| Predecessor { node: previous.node, guarded: previous.guarded });
@@ -333,12 +337,22 @@ impl Start {
                 if let Some(why) = threshold_problem(settings, publisher_threshold) {
                     return Err(NodeError::Settings(why));
                 }
-                let margin = with_reorg_margin(applicant.chain, logic, *start_block);
+                let mut start_block = *start_block;
+                if takes_open_questions {
+                    let env = &self.node.env;
+                    let deadline_ms = deadline.millis(settings);
+                    let search =
+                        with_open_questions(env, applicant.chain, logic, applicant.service, deadline_ms, start_block);
+                    start_block = self.unless_cancelled(search.map(Ok)).await?;
+                }
+                let margin = with_reorg_margin(applicant.chain, logic, start_block);
                 let start = StartOfLedger {
                     settings: settings.as_ref().clone(),
                     bundle_digest: logic.bundle_digest(),
                     start_block: self.unless_cancelled(margin.map(Ok)).await?,
                 };
+                let block = start.start_block;
+                tracing::info!("the cluster answers no question from before block {block}: see `start-block`");
                 Record { predecessor, ..self.unless_cancelled(applicant.bootstrap(start)).await? }
             }
             (_, None, Entrance::Join { urls, registry }) => {

@@ -55,6 +55,9 @@ pub struct AvsSetup {
     pub cluster_settings: Option<Settings>,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
+    /// If true, a cluster that this node bootstraps starts before its start block, at the oldest question that
+    /// `is-answered` reports as open. That needs a contract that assigns the task indexes, and is no `AvsBase`.
+    pub takes_open_questions: bool,
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
     /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.
     pub first_bundle: Option<B256>,
@@ -116,6 +119,7 @@ impl AvsSetup {
             min_threshold: None,
             cluster_settings: None,
             deadline: Deadline::Default,
+            takes_open_questions: false,
             first_bundle: None,
             publisher_threshold: 1,
             cluster_publisher_threshold: 1,

@@ -79,6 +79,25 @@ async fn a_new_cluster_also_reads_the_recent_blocks_after_the_last_event() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_starts_at_an_open_question_only_if_it_cannot_repeat_an_answer() {
+    for (index, is_answered, is_taken) in [(Some(7), false, true), (Some(7), true, false), (None, false, false)] {
+        let plan = Plan { block: Duration::from_secs(3600), submits: true, ..Plan::of(1) };
+        let (mut alone, [contract, _]) = prepare_listening(plan).await;
+        let task = NewTask { index, request: Bytes::new(), keys_expected: 1 };
+        alone.probe.on_triggers(move |_| Some(Ok(TriggerPlan::Create(task.clone()))));
+        alone.probe.set_answered(is_answered);
+        alone.cluster.operators[0].setup = Box::new(|setup| setup.takes_open_questions = true);
+        emit(&alone.cluster, &[contract]).await;
+        let event_block = alone.cluster.chain.head().await.unwrap().block.number;
+        mine(&alone.cluster, 5).await;
+        let Alone { cluster, .. } = alone.start().await;
+        let started = wait(cluster.handle(0), "the cluster starts", |state| state.cluster.clone()).await;
+        assert_eq!(started.start_block <= event_block, is_taken, "index {index:?}, answered: {is_answered}");
+        cluster.end().await;
+    }
+}
+
 /// The transactions of the events that the logic was asked about, once for each question.
 fn asked(probe: &Probe) -> Vec<B256> {
     let tx = |trigger| if let Trigger::Event(event) = trigger { Some(event.tx) } else { None };

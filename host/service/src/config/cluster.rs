@@ -134,7 +134,7 @@ pub struct ClusterConfig {
     /// Example: `trial-disagreements = 10`
     trial_disagreements: Option<u32>,
     /// The first block whose events create tasks.
-    /// Default: the newest block when the cluster is bootstrapped; with `AvsBase` and a `deadline`, that of the oldest open question.
+    /// Default: the block of the oldest open question, if the contract numbers them; otherwise the newest block.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
     /// Version of the replicated state machine's rules. A new cluster needs at least 7. Members ignore this key.

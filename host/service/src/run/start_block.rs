@@ -1,7 +1,8 @@
 //! Chooses the first block of a new cluster whose configuration has no `start-block`.
 //!
 //! A contract takes questions from its deployment on. If it is an `AvsBase`, the cluster starts at the oldest open one, and the plugin's
-//! `is-answered` skips the answered ones after it. Otherwise the cluster starts at the head.
+//! `is-answered` skips the answered ones after it. Otherwise this module chooses the head, and the node lowers it once
+//! it has loaded the plugin: see `AvsSetup::takes_open_questions`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const MAX_EARLIER_QUESTIONS: usize = 10_000;
 /// Applies to the search for questions, and again to the check of their blocks.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the start block, which is at most `head`, and logs it. `deadline_ms` is 0 if the cluster has no deadline.
+/// Returns the start block, which is at most `head`. `deadline_ms` is 0 if the cluster has no deadline.
 pub(super) async fn choose(
     chain: &dyn Chain,
     env: &Env,
@@ -56,7 +57,6 @@ pub(super) async fn choose(
     if search.questions > MAX_EARLIER_QUESTIONS {
         tracing::warn!(avs = %avs.id, "only the newest {MAX_EARLIER_QUESTIONS} questions from before the bootstrap count");
     }
-    tracing::info!(avs = %avs.id, "the cluster answers no question from before block {start}: see `start-block`");
     start
 }
 
