@@ -69,9 +69,12 @@ pub struct RemoveArgs {
     #[command(flatten)]
     avs: NameArgs,
     /// Do not ask the cluster to remove this node. Use it when the cluster no longer exists, or this node is its last
-    /// member.
+    /// member. Implies --ignore-questions.
     #[arg(long)]
     force: bool,
+    /// Leave even if the other members have too little stake to answer the open questions.
+    #[arg(long)]
+    ignore_questions: bool,
 }
 
 #[derive(Args, Debug)]
@@ -116,7 +119,7 @@ pub async fn run(command: AvsCommand) -> Result<(), CliError> {
             let NameArgs { name, node } = args.avs;
             let path = format!("/v1/avs/{name}/remove?force={}", args.force);
             let admin = AdminClient::new(&node.config)?;
-            leaving::warn(&node.config, &name, None, Step::Remove).await;
+            leaving::check(&node.config, &name, None, Step::Remove, args.force || args.ignore_questions).await?;
             let () = admin.post(&path, &()).await?;
             println!("{name} is removed; now delete its [[avs]] section from the configuration");
             Ok(())

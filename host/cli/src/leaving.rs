@@ -1,4 +1,5 @@
 //! Warns an operator that stops signing, or replaces its key, while open questions or the shared map count on it.
+//! Refuses a step that cannot be undone if the questions cannot do without the operator.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use futures::future::join_all;
 
 use crate::logs;
 
-/// A warning must not hold up the command.
+/// A silent member must not hold up the command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,25 @@ pub(crate) enum Step {
     Remove,
     Deregister,
     ReplaceKey,
+}
+
+/// Why an operator may not leave an AVS.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LeaveError {
+    /// The other members have too little stake to answer some open questions.
+    #[error(
+        "the other members have too little stake for {questions} open questions: keep the AVS running on this node \
+         until they are answered, or add {flag} to leave anyway"
+    )]
+    StakeNeeded { questions: usize, flag: &'static str },
+}
+
+impl LeaveError {
+    pub(crate) const fn code(&self) -> &'static str {
+        match self {
+            Self::StakeNeeded { .. } => "stake-needed",
+        }
+    }
 }
 
 /// Asks the operator's node. A paused AVS has no status, so the members in `join` come next.
@@ -36,11 +56,44 @@ async fn fetch_status(config: &Config, avs: &AvsId) -> Option<AvsStatus> {
     replies.into_iter().flatten().max_by_key(|status| status.applied)
 }
 
+pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, step: Step) {
+    if let Some(needed) = review(config, avs, account, step).await {
+        logs::warn(&warning(&needed, step));
+    }
+}
+
+/// Like [`warn`], but fails if open questions cannot be answered without the operator, unless `is_forced`.
+pub(crate) async fn check(
+    config: &Path,
+    avs: &AvsId,
+    account: Option<Address>,
+    step: Step,
+    is_forced: bool,
+) -> Result<(), LeaveError> {
+    let Some(needed) = review(config, avs, account, step).await else { return Ok(()) };
+    check_dispensable(&needed, step, is_forced)?;
+    logs::warn(&warning(&needed, step));
+    Ok(())
+}
+
+/// A busy cluster always has open questions, so only those count that the other members cannot answer.
+fn check_dispensable(needed: &NeededOperator, step: Step, is_forced: bool) -> Result<(), LeaveError> {
+    if is_forced || needed.indispensable == 0 {
+        return Ok(());
+    }
+    // `avs remove --force` would also leave a dead voter in the cluster.
+    let flag = if step == Step::Remove { "--ignore-questions" } else { "--force" };
+    Err(LeaveError::StakeNeeded { questions: needed.indispensable, flag })
+}
+
+/// Returns how open questions need the operator, and prints the step's other warnings.
+///
 /// Without `account`, which may need a password, the node's URL identifies the operator. Outbound-only members share
 /// theirs, so the one that is needed most stands for all.
-pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, step: Step) {
-    let Ok(config) = config::read(config) else { return };
+async fn review(config: &Path, avs: &AvsId, account: Option<Address>, step: Step) -> Option<NeededOperator> {
+    let config = config::read(config).ok()?;
     let status = fetch_status(&config, avs).await;
+    let mut needed = None;
     if let Some(status) = &status {
         let node = &config.node;
         let url = node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http));
@@ -50,9 +103,7 @@ pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, s
             None => status.members.iter().any(|member| member.operator == operator && member.http_url == url),
         };
         let own = status.questions.needed_operators.iter().filter(|needed| is_own(needed.operator));
-        if let Some(needed) = own.max_by_key(|needed| needed.indispensable) {
-            logs::warn(&warning(needed, step));
-        }
+        needed = own.max_by_key(|needed| needed.indispensable).copied();
         let member = status.members.iter().find(|member| is_own(member.operator));
         if let Some(member) = member.filter(|_| matches!(step, Step::Pause | Step::Remove)) {
             warn_of_few_copies(status, member.node);
@@ -63,6 +114,7 @@ pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, s
     if step == Step::ReplaceKey {
         logs::warn(&key_advice(status.and_then(|status| status.questions.deadline_ms)));
     }
+    needed
 }
 
 pub(crate) fn warn_of_few_copies(status: &AvsStatus, leaving: NodeId) {
@@ -97,6 +149,17 @@ fn key_advice(deadline_ms: Option<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operator_leaves_questions_that_need_its_stake_only_if_forced() {
+        let needed = |indispensable| NeededOperator { operator: Address::ZERO, questions: 3, indispensable };
+        for (step, flag) in [(Step::Remove, "--ignore-questions"), (Step::Deregister, "--force")] {
+            let error = check_dispensable(&needed(1), step, false).unwrap_err();
+            assert!(error.code() == "stake-needed" && error.to_string().contains(flag), "{error}");
+            check_dispensable(&needed(1), step, true).unwrap();
+            check_dispensable(&needed(0), step, false).unwrap();
+        }
+    }
 
     #[test]
     fn the_old_key_is_kept_for_at_least_the_deadline() {

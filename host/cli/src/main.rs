@@ -178,6 +178,8 @@ pub(crate) enum CliError {
     #[error("{code}: {0}", code = .0.code())]
     Plugin(#[from] plugin::PluginError),
     #[error("{code}: {0}", code = .0.code())]
+    Leave(#[from] leaving::LeaveError),
+    #[error("{code}: {0}", code = .0.code())]
     Lookup(#[from] questions::LookupError),
     #[error("{code}: {0}", code = .0.code())]
     State(#[from] questions::StateError),

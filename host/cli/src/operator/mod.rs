@@ -48,6 +48,10 @@ pub enum OperatorCommand {
         /// The operator's admin in EigenLayer's PermissionController, which sends the transaction. [default: the operator]
         #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
         from: Option<Address>,
+        /// Deregister even if the other members have too little stake to answer the open questions, for example after a
+        /// key has leaked.
+        #[arg(long)]
+        force: bool,
     },
     /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket (the
     /// operator's address string in that registry).
@@ -180,12 +184,14 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
         }
         OperatorCommand::Sign(args) => sign::run(args).await,
         OperatorCommand::Authorize(args) => authorize::run(args).await,
-        OperatorCommand::Deregister { step: args, from } => {
+        OperatorCommand::Deregister { step: args, from, force } => {
             let config = args.operator.config.clone();
             let operator = open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;
             if step.is_some() {
-                leaving::warn(&config, &operator.avs.id, Some(operator.wallet.address()), Step::Deregister).await;
+                let account = Some(operator.wallet.address());
+                leaving::check(&config, &operator.avs.id, account, Step::Deregister, force || args.delivery.dry_run)
+                    .await?;
             }
             let nothing_to_do = "The operator is in none of these quorums.";
             let delivery = Delivery { from, ..Delivery::from(args.delivery) };
