@@ -297,6 +297,12 @@ impl ClusterConfig {
             .map_or(if has_expiry { Deadline::Expiry } else { Deadline::Default }, |DeadlineKey(deadline)| deadline)
     }
 
+    /// The deadline of a cluster that this node creates. A successor cannot refuse the section as [`Self::check_new`]
+    /// does, because the operator needs it in an emergency, so `expiry` alone keeps the default.
+    pub fn new_deadline(&self) -> Deadline {
+        self.deadline.map_or(Deadline::Default, |DeadlineKey(deadline)| deadline)
+    }
+
     pub fn publisher_threshold(&self) -> u32 {
         self.publisher_threshold.unwrap_or(1)
     }
@@ -425,6 +431,13 @@ mod tests {
             let settings = config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap();
             assert_eq!((settings.rotation.mode, settings.max_open_tasks), (mode, open), "{text}");
         }
+    }
+
+    #[test]
+    fn expiry_alone_leaves_a_successor_its_retries() {
+        let deadline = |text: &str| eigenshift_config::toml::from_str::<ClusterConfig>(text).unwrap().new_deadline();
+        assert_eq!(deadline("expiry = '5m'"), Deadline::Default);
+        assert_eq!(deadline("expiry = '5m'\ndeadline = 'expiry'"), Deadline::Expiry);
     }
 
     #[test]

@@ -201,7 +201,7 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.min_threshold = avs.cluster.as_ref().and_then(|cluster| cluster.lowest_threshold());
     let successor = avs.cluster.clone().map(|cluster| cluster.for_chain(BlockTime::of_network(avs.chain_id)));
     setup.cluster_settings = successor.and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
-    setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
+    setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.new_deadline()).unwrap_or_default();
     setup.takes_open_questions = avs.cluster.as_ref().is_none_or(|cluster| cluster.start_block.is_none());
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
