@@ -1,8 +1,8 @@
 //! `eigenshift plugin new|build|test|inspect`: the commands for plugin authors.
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
-//!   `defaults` writes safe values into its manifest.
-//!   `ruint` chooses the version of that crate for a project in Rust. `update` renews its SDK and Solidity library.
+//!   `defaults` writes safe values into its manifest. `ruint` pins the version of that crate for a project in Rust.
+//!   `update` renews its SDK and Solidity library.
 //! - `bindings` generates code from a compiled contract. `library` writes the Solidity library. `contract` deploys
 //!   the project's contract, and asks it the questions of `tasks.toml`. `gas` has the rules of the launch's chain.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks`, `anchor` and `exchange` read `tasks.toml`, and

@@ -9,7 +9,6 @@ use eigenshift_env::files::file_error;
 
 use super::bindings::Artifact;
 use super::error::AuthorError;
-use super::ruint::{self, Ruint};
 use super::template::starter::Starter;
 use super::template::{self, Language, Recipe, Template};
 
@@ -121,11 +120,11 @@ fn relative_path(folder: &Path, file: &Path) -> Result<String, AuthorError> {
 }
 
 /// Creates the project for a team's own contract. Returns the end of the sentence "The project is …".
-fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) -> Result<&'static str, AuthorError> {
+fn for_contract(args: &NewArgs, contract: &Path, folder: &Path) -> Result<&'static str, AuthorError> {
     let artifact = Artifact::read(contract)?;
     let path = relative_path(folder, contract)?;
     let starter = Starter { artifact: &artifact, path: &path, observes: args.template.contains(&Template::Observe) };
-    write(folder, &starter.project(args.lang, &args.name, ruint)?)?;
+    write(folder, &starter.project(args.lang, &args.name)?)?;
     if let Err(error) = artifact.bytecode() {
         eprintln!("warning: `eigenshift plugin test` and `eigenshift dev` cannot deploy the contract: {error}");
     }
@@ -149,11 +148,10 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     let is_paid = templates.contains(&Template::Paid);
     let recipe = recipe.ok_or(if is_paid { AuthorError::PaidWithOthers } else { AuthorError::PlainWithOthers })?;
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
-    let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
     let summary = if let Some(contract) = &args.contract {
-        for_contract(args, contract, &folder, ruint)?
+        for_contract(args, contract, &folder)?
     } else {
-        write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
+        write(&folder, &template::project(args.lang, recipe, &args.name))?;
         recipe.summary
     };
     super::defaults::write(&super::project::Project::at(&folder), false)?;
@@ -163,9 +161,6 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         );
     }
     println!("{} is {summary}; its README.md says how to change it", folder.display());
-    if is_rust && ruint == Ruint::Compatible {
-        crate::say(ruint::UNFIXED_NOTE);
-    }
     crate::say("");
     println!("  cd {}", folder.display());
     if args.contract.is_some() {

@@ -20,7 +20,6 @@ use std::path::Path;
 use clap::ValueEnum;
 
 use super::error::AuthorError;
-use super::ruint::Ruint;
 
 /// Programming language of a plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -253,28 +252,22 @@ impl Files {
     }
 }
 
-/// Returns the files of a new project: pairs of path and text. `ruint` matters only in Rust.
-pub fn project(language: Language, recipe: &Recipe, name: &str, ruint: Ruint) -> Vec<(String, String)> {
+/// Returns the files of a new project: pairs of path and text.
+pub fn project(language: Language, recipe: &Recipe, name: &str) -> Vec<(String, String)> {
     let mut sources = recipe.sources(Language::Rust);
     sources.retain(|(path, _)| is_shared(path));
     sources.extend(recipe.sources(language));
     if let Some(overlay) = recipe.overlay {
         sources.extend(embedded::folder(&format!("plugins/templates/{overlay}")));
     }
-    let mut files = assemble(language, recipe, sources, name, ruint);
+    let mut files = assemble(language, recipe, sources, name);
     foundry::complete(&mut files);
     files.add("README.md", &readme(language, recipe).replace("my-avs", name));
     files.0.into_iter().collect()
 }
 
 /// Gives `sources` the project's name, and adds the SDK. Tool files that they lack come from the plain template.
-fn assemble(
-    language: Language,
-    recipe: &Recipe,
-    sources: Vec<(&'static str, &'static str)>,
-    name: &str,
-    ruint: Ruint,
-) -> Files {
+fn assemble(language: Language, recipe: &Recipe, sources: Vec<(&'static str, &'static str)>, name: &str) -> Files {
     let [plain, ..] = &RECIPES;
     let mut files = Files::default();
     files.add_all(plain.tool_files(language));
@@ -285,7 +278,7 @@ fn assemble(
         *text = rename_plugin(text, language, name).replace(&format!("../../../../{sdk}"), &format!("./{SDK_FOLDER}"));
     }
     match language {
-        Language::Rust => add_rust_sdk(&mut files, recipe, name, ruint),
+        Language::Rust => add_rust_sdk(&mut files, recipe, name),
         Language::Go => files.vendor(&sdk, SDK_FOLDER),
         Language::Js | Language::Python => {
             files.vendor(&sdk, SDK_FOLDER);
@@ -309,7 +302,7 @@ pub(super) fn is_sdk(path: &str) -> bool {
 /// Returns the SDK's files, which all projects of a language share: pairs of a path in the project and text.
 pub fn sdk(language: Language) -> Vec<(String, String)> {
     let [plain, ..] = &RECIPES;
-    let files = assemble(language, plain, Vec::new(), plain.plugin, Ruint::Compatible);
+    let files = assemble(language, plain, Vec::new(), plain.plugin);
     files.0.into_iter().filter(|(path, _)| is_sdk(path)).collect()
 }
 
@@ -322,7 +315,7 @@ fn add_wit(files: &mut Files) {
     files.vendor("wit/state-v0.1", "wit/deps/state");
 }
 
-fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
+fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str) {
     // The same folders as in this repository: the SDK finds the WIT files by a relative path.
     for folder in
         ["sdk-guest/rust/src", "wit/v0.1", "wit/chains-v0.1", "wit/observation-v0.1", "wit/state-v0.1", "wit/deps"]
@@ -330,8 +323,8 @@ fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
         files.vendor(folder, &format!("{SDK_FOLDER}/{folder}"));
     }
     files.add(&format!("{SDK_FOLDER}/sdk-guest/rust/Cargo.toml"), repository_file!("sdk-guest/rust/Cargo.toml"));
-    files.edit("Cargo.toml", |original| cargo::manifest(original, name, ruint));
-    files.add("Cargo.lock", &ruint.lock(cargo::lock(recipe.plugin, name)));
+    files.edit("Cargo.toml", |original| cargo::manifest(original, name));
+    files.add("Cargo.lock", &cargo::lock(recipe.plugin, name));
 }
 
 fn add_licences(files: &mut Files, folder: &str) {

@@ -2,7 +2,6 @@
 
 use super::{Language, RECIPES, assemble, question};
 use crate::author::bindings::{self, Artifact, BindingsError, CONTRACT_FILE, ContractFile};
-use crate::author::ruint::Ruint;
 
 const NUMBERING: &str = "numbering = \"contract\"  # tasks that the cluster numbers never take a question's index\n";
 
@@ -28,18 +27,13 @@ pub struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// Returns pairs of path and text. `ruint` matters only in Rust.
-    pub fn project(
-        &self,
-        language: Language,
-        name: &str,
-        ruint: Ruint,
-    ) -> Result<Vec<(String, String)>, BindingsError> {
+    /// Returns pairs of path and text.
+    pub fn project(&self, language: Language, name: &str) -> Result<Vec<(String, String)>, BindingsError> {
         let generated = bindings::generate(self.artifact, language)?;
         let sources = bindings::starter(self.artifact, language, name, self.observes)?;
         let [_, squares, _, weather, ..] = &RECIPES;
         let recipe = if self.observes { weather } else { squares };
-        let mut files = assemble(language, recipe, recipe.tool_files(language), name, ruint);
+        let mut files = assemble(language, recipe, recipe.tool_files(language), name);
         let readme = include_str!("starter.md").replace("BINDINGS", generated.0).replace("my-avs", name);
         files.add("README.md", &readme);
         for (path, text) in sources.into_iter().chain([generated]) {

@@ -12,7 +12,7 @@ fn all(name: &str) -> Vec<(Language, &'static Recipe, Project)> {
     for &language in Language::value_variants() {
         let is_offered = |recipe: &&Recipe| language == Language::Rust || !recipe.has(Template::Keeper);
         for recipe in RECIPES.iter().filter(is_offered) {
-            all.push((language, recipe, project(language, recipe, name, Ruint::Fixed).into_iter().collect()));
+            all.push((language, recipe, project(language, recipe, name).into_iter().collect()));
         }
     }
     all
@@ -126,7 +126,7 @@ fn a_contract_that_asks_questions_gets_its_answers_in_batches() {
 fn paid_differs_from_onchain_only_in_its_contract_and_its_readme() {
     for &language in Language::value_variants() {
         let [paid, free] = [Template::Paid, Template::Onchain]
-            .map(|template| Project::from_iter(project(language, Recipe::of(&[template]).unwrap(), "a", Ruint::Fixed)));
+            .map(|template| Project::from_iter(project(language, Recipe::of(&[template]).unwrap(), "a")));
         assert!(paid.keys().eq(free.keys()), "{language:?}");
         let differing: Vec<&String> = paid.keys().filter(|path| paid[*path] != free[*path]).collect();
         let own =
@@ -138,7 +138,7 @@ fn paid_differs_from_onchain_only_in_its_contract_and_its_readme() {
 #[test]
 fn all_languages_share_the_recorded_tasks_and_the_contract() {
     for (language, recipe, files) in all("a") {
-        let rust: Project = project(Language::Rust, recipe, "a", Ruint::Fixed).into_iter().collect();
+        let rust: Project = project(Language::Rust, recipe, "a").into_iter().collect();
         for path in ["tasks.toml", "contract.toml"] {
             assert_eq!(files.get(path), rust.get(path), "{language:?} {}: {path}", recipe.plugin);
         }

@@ -6,7 +6,6 @@ use eigenshift_testing::releases::PREVIOUS;
 use tempfile::TempDir;
 
 use super::*;
-use crate::author::ruint::Ruint;
 use crate::author::template::checksums::checksum;
 use crate::author::template::{Language, Recipe, Template};
 
@@ -33,7 +32,7 @@ fn old_project() -> (TempDir, PathBuf) {
 
 fn new_project(language: Language) -> TempDir {
     let temp = tempfile::tempdir().unwrap();
-    let files = template::project(language, Recipe::of(&[Template::Onchain]).unwrap(), "a", Ruint::Compatible);
+    let files = template::project(language, Recipe::of(&[Template::Onchain]).unwrap(), "a");
     crate::author::new::write(temp.path(), &files).unwrap();
     temp
 }
