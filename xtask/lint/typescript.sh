@@ -4,7 +4,7 @@
 # All sources go into one project, because the compiler spends most of its time on the libraries' declarations.
 
 root=$settings/../..
-eigenshift plugin new all --lang js
+eigenshift plugin new all --lang js --template plain
 
 # add NAME FOLDER
 add() {

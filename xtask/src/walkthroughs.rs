@@ -91,7 +91,7 @@ const REGISTER_AGAIN: &str = "eigenshift operator register | grep 'done in trans
 
 /// Makes a plugin overflow its stack. Unlike a panic, that trap does not report its own source location.
 const CRASH: &str = r#"
-eigenshift plugin new my-avs --lang rust
+eigenshift plugin new my-avs --lang rust --template plain
 cd my-avs
 sed -i 's/= task.request.numberToBeSquared;/= deep(task.request.numberToBeSquared);/' src/lib.rs
 cat >> src/lib.rs <<'END_OF_FILE'

@@ -26,7 +26,7 @@ expect_failure() {
 
 /// Adds npm packages to a TypeScript project. Its responses must still match the recorded ones.
 const NPM: &str = r#"
-eigenshift plugin new with-npm --lang js
+eigenshift plugin new with-npm --lang js --template plain
 cd with-npm
 npm install --ignore-scripts --no-audit --no-fund @noble/hashes@2.5.1
 # Timers, state, configuration and HTTP work, too.
@@ -64,7 +64,7 @@ grep 'the package sockets .* needs Node.s own modules' output.log
 
 /// Adds packages from PyPI to a Python project. Its responses must still match the recorded ones.
 const PYPI: &str = r#"
-eigenshift plugin new with-pypi --lang python
+eigenshift plugin new with-pypi --lang python --template plain
 cd with-pypi
 printf '%s\n' idna==3.10 regex==2024.11.6 >> requirements.txt
 # State, configuration and HTTP work.

@@ -40,7 +40,7 @@ fn names(folder: &Path) -> Vec<String> {
 
 /// Creates a project, and puts the built plugin into it.
 pub fn built(folder: &Path, name: &str) {
-    plugin(folder, &["new", name, "--lang", "rust"]).success();
+    plugin(folder, &["new", name, "--lang", "rust", "--template", "plain"]).success();
     std::fs::copy(components().join("incredible-squaring.wasm"), folder.join(name).join("plugin.wasm")).unwrap();
 }
 
@@ -82,13 +82,15 @@ fn a_project_is_created_atomically() {
 }
 
 #[test]
-fn the_default_template_stays_plain_and_points_to_the_recommended_one() {
+fn the_default_template_charges_for_questions() {
     let workspace = tempfile::tempdir().unwrap();
-    let plain = plugin(workspace.path(), &["new", "a", "--lang", "js"]);
-    assert!(plain.err.contains("--template paid") && !plain.out.contains("team init"), "{plain:#?}");
-    assert!(plain.code == Some(0) && !workspace.path().join("a/contract.toml").exists());
-    let paid = plugin(workspace.path(), &["new", "b", "--lang", "js", "--template", "paid"]);
-    assert!(paid.err.is_empty() && paid.out.contains("eigenshift team init"), "{paid:#?}");
+    let default = plugin(workspace.path(), &["new", "a", "--lang", "js"]);
+    assert!(default.err.is_empty() && default.out.contains("eigenshift team init"), "{default:#?}");
+    let readme = std::fs::read_to_string(workspace.path().join("a/README.md")).unwrap();
+    assert!(readme.contains("--template paid"), "{readme}");
+    let plain = plugin(workspace.path(), &["new", "b", "--lang", "js", "--template", "plain"]);
+    assert!(plain.code == Some(0) && !plain.out.contains("team init"), "{plain:#?}");
+    assert!(!workspace.path().join("b/contract.toml").exists());
 }
 
 #[test]
@@ -96,7 +98,7 @@ fn a_build_names_the_missing_tool_and_how_to_get_it() {
     let workspace = tempfile::tempdir().unwrap();
     failed(&plugin(workspace.path(), &["build"]), "no-project");
     for (language, advice) in [("rust", "rustup.rs"), ("js", "nodejs.org"), ("python", "python3-venv")] {
-        plugin(workspace.path(), &["new", language, "--lang", language]).success();
+        plugin(workspace.path(), &["new", language, "--lang", language, "--template", "plain"]).success();
         let mut command = eigenshift(workspace.path(), ["plugin", "build", language]);
         command.env("PATH", workspace.path()).env_remove("CARGO");
         let said = failed(&finish(&mut command, TIMEOUT), "tool-missing");

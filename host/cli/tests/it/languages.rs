@@ -25,7 +25,7 @@ pub fn plugin(folder: &Path, words: &[&str]) -> Finished {
 /// Builds and tests a new project. `sources` has pairs of a path in `testing/` and the project's file that it replaces.
 fn handles_source_chains(language: &str, sources: &[(&str, &str)], run: fn(&Path, &[&str]) -> Finished) {
     let workspace = tempfile::tempdir().unwrap();
-    run(workspace.path(), &["new", "deposits", "--lang", language]).success();
+    run(workspace.path(), &["new", "deposits", "--lang", language, "--template", "plain"]).success();
     let project = workspace.path().join("deposits");
     let shared = [("source-chains/avs.toml", "avs.toml"), ("source-chains/tasks.toml", "tasks.toml")];
     for (from, to) in shared.iter().chain(sources) {
@@ -80,7 +80,7 @@ fn python_answers_flight_claims_with_the_recorded_digests() {
 /// Builds a new project with the file `source` of `sdk-guest/behaviours`, and runs the table of behaviours.
 fn has_the_common_behaviours(language: &str, source: &str, run: fn(&Path, &[&str]) -> Finished) {
     let workspace = tempfile::tempdir().unwrap();
-    run(workspace.path(), &["new", "behaviours", "--lang", language]).success();
+    run(workspace.path(), &["new", "behaviours", "--lang", language, "--template", "plain"]).success();
     let project = workspace.path().join("behaviours");
     let read = |file: &str| std::fs::read_to_string(project.join(file)).unwrap();
     for file in ["avs.toml", "tasks.toml", source] {

@@ -107,7 +107,8 @@ impl Project {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).unwrap();
         }
-        finish(&mut eigenshift(&shared, ["plugin", "new", "probe", "--lang", "rust"]), TIMEOUT).success();
+        finish(&mut eigenshift(&shared, ["plugin", "new", "probe", "--lang", "rust", "--template", "plain"]), TIMEOUT)
+            .success();
         let project = Self { folder, target: shared.join("target"), server: echo_server(), _turn: turn };
 
         let fixture = root().join("testing/libraries");

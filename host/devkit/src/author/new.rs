@@ -19,7 +19,7 @@ pub struct NewArgs {
     /// Programming language.
     #[arg(long, value_enum, value_name = "LANGUAGE")]
     lang: Language,
-    /// What the project has besides the logic. `paid` is recommended. `onchain,observe` combines these two. [default: plain]
+    /// What the project has besides the logic. `onchain,observe` combines these two. [default: paid]
     #[arg(long, value_enum, value_name = "TEMPLATE", value_delimiter = ',')]
     template: Vec<Template>,
     /// Generate the project for your own contract, from the JSON file that Foundry or Hardhat compiled. Add
@@ -138,7 +138,7 @@ fn for_contract(args: &NewArgs, contract: &Path, folder: &Path) -> Result<&'stat
 /// Creates the project, and prints the next steps.
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
-    let templates: &[Template] = if args.template.is_empty() { &[Template::Plain] } else { &args.template };
+    let templates: &[Template] = if args.template.is_empty() { &[Template::Paid] } else { &args.template };
     let is_rust = args.lang == Language::Rust;
     let is_keeper = templates.contains(&Template::Keeper);
     if is_keeper && (!is_rust || args.contract.is_some() || Recipe::of(templates).is_none()) {
@@ -155,11 +155,6 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         recipe.summary
     };
     super::defaults::write(&super::project::Project::at(&folder), false)?;
-    if args.template.is_empty() && args.contract.is_none() {
-        eprintln!(
-            "note: this project has no contract. For the recommended one, which charges for answers, add `--template paid`"
-        );
-    }
     println!("{} is {summary}; its README.md says how to change it", folder.display());
     crate::say("");
     println!("  cd {}", folder.display());
@@ -232,7 +227,8 @@ mod tests {
     #[test]
     fn templates_combine_in_a_list_or_in_repeated_options() {
         for (options, has_contract, observes) in [
-            ("", false, false),
+            ("", true, false),
+            ("--template plain", false, false),
             ("--template paid", true, false),
             ("--template onchain,onchain", true, false),
             ("--template observe", false, true),

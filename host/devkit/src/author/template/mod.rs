@@ -34,7 +34,7 @@ pub enum Language {
 /// What a new project has besides the logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Template {
-    /// Recommended: a contract that charges for questions and refunds the operators' gas, as a Foundry project with tests.
+    /// A contract that charges for questions and refunds the operators' gas, as a Foundry project with tests.
     Paid,
     /// Nothing: you send the requests.
     Plain,
