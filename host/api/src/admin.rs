@@ -336,7 +336,8 @@ async fn create_task(
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }
-    let triggered = avs.request_task_within(key.clone(), payload, MAX_TASK_WAIT).await?;
+    let triggered = avs.request_task_within(key.clone(), payload.clone(), MAX_TASK_WAIT).await?;
+    avs.check_key(key.clone(), payload, triggered.clone()).await?;
     let index = match triggered {
         Triggered::Task { index } => Some(index),
         Triggered::Used => avs.requested_task(key),

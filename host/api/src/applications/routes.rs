@@ -107,7 +107,7 @@ fn audit(client: &str, avs: &str, triggered: &Triggered) {
         (status = 408, description = "The body arrived too slowly.", body = ErrorBody),
         (status = 409, description = "The request was accepted, now or earlier, but this node does not have its task.", body = ErrorBody),
         (status = 413, description = "The payload exceeds the cluster's `max-request-bytes`.", body = ErrorBody),
-        (status = 422, description = "The plugin creates no task from this payload.", body = ErrorBody),
+        (status = 422, description = "The plugin creates no task from this payload, or the `Idempotency-Key` was used with another one.", body = ErrorBody),
         (status = 429, description = "A limit of the client or of the cluster is reached. See `Retry-After`.", body = ErrorBody),
         (status = 503, description = "No task can be created now. Retry with the same `Idempotency-Key`.", body = ErrorBody),
     ),

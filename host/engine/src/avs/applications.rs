@@ -11,15 +11,13 @@ use tracing::Instrument;
 
 use super::AvsHandle;
 use super::leader_requests::{OBSERVING_INTERVAL, OBSERVING_TIMEOUT};
+use super::repeats::APPLY_TIMEOUT;
 use crate::applications::{ApplicationError, request_key};
 use crate::peers::bodies::{Admission, TaskRequest};
 use crate::peers::messages;
 use crate::results::{Cursor, Feed, ReplyWhen, ResultError, TaskResult};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
-
-/// How long this node may take to apply the task that the leader has just committed.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn is_observing(admitted: &Result<Triggered, ApplicationError>) -> bool {
     matches!(admitted, Err(ApplicationError::Request(error)) if error.is_observing())
@@ -32,9 +30,9 @@ impl AvsHandle {
         rate.map(drop).ok_or(ApplicationError::NotAllowed)
     }
 
-    /// Creates a task for an application, and waits up to `wait` for its result. A repeated `key` returns the task of its first use. The
-    /// caller derives `key` from the client and the client's idempotency key. `on_accepted` runs as soon as the leader has accepted
-    /// the request, even if the caller has stopped waiting.
+    /// Creates a task for an application, and waits up to `wait` for its result. A repeated `key` returns the task of its first use, or
+    /// fails if the payload differs. The caller derives `key` from the client and the client's idempotency key.
+    /// `on_accepted` runs as soon as the leader has accepted the request, even if the caller has stopped waiting.
     pub async fn request_for_application(
         &self,
         key: B256,
@@ -134,12 +132,16 @@ impl AvsHandle {
         if self.ctx.ledger.read(|state| state.is_request_quota_full() && !state.is_used(&id)) {
             return Err(ApplicationError::QuotaFull);
         }
-        let _permit = self.intake.turn_to_send().await.map_err(RequestError::from)?;
+        let permit = self.intake.turn_to_send().await.map_err(RequestError::from)?;
         let local = || self.intake.admit(&request.key, request.payload.clone());
         let admission = self.at_leader::<messages::ApplicationTask, _, _>(request, local).await?;
         match admission {
             Admission::Admitted(Triggered::Ignored { reason }) => Err(ApplicationError::Ignored(reason)),
-            Admission::Admitted(triggered) => Ok(triggered),
+            Admission::Admitted(triggered) => {
+                drop(permit);
+                self.check_key(request.key.clone(), request.payload.clone(), triggered.clone()).await?;
+                Ok(triggered)
+            }
             Admission::NotAllowed => Err(ApplicationError::NotAllowed),
             Admission::NoSpareCapacity => Err(ApplicationError::NoSpareCapacity),
             Admission::OverRate { per_minute, seconds } => {

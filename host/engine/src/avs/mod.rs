@@ -7,6 +7,7 @@
 //! - [`start_block`]: where a new cluster starts to read events.
 //! - `leader_requests`: requests that only the leader can serve. `serve`: other members' requests to this node.
 //! - `applications`: what the application listener asks of the AVS.
+//! - `repeats`: refuses an idempotency key that is repeated with another payload.
 //! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
@@ -36,6 +37,7 @@ mod old_ledger;
 mod open;
 mod options;
 pub mod questions;
+mod repeats;
 mod request_errors;
 mod restored_copy;
 mod retire;
@@ -123,6 +125,7 @@ pub struct AvsHandle {
     channel: Arc<Mutex<Option<ChannelStatus>>>,
     /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    payloads: Arc<repeats::Payloads>,
     /// The tracing span in which the AVS was started. Later calls on the handle run in the same span.
     span: Span,
 }

@@ -58,6 +58,9 @@ pub(crate) enum RequestCode {
     UntrustedBundle,
     /// The node does not have the bundle, nobody proposed it, or it is not among the last 16 active bundles. Deploy it.
     UnknownBundle,
+    /// The request repeats an `Idempotency-Key` with another payload. Use a new key for each new request, and repeat
+    /// the payload exactly when you retry.
+    KeyReused,
     /// An HTTP error reply has no code and message. It may come from a proxy, or from a server that is not an EigenShift node.
     NoReason,
 }
@@ -85,6 +88,7 @@ impl RequestCode {
             Self::ChangedLag => "changed-lag",
             Self::UntrustedBundle => "untrusted-bundle",
             Self::UnknownBundle => "unknown-bundle",
+            Self::KeyReused => "idempotency-key-reused",
             Self::NoReason => "unknown",
         }
     }
@@ -111,6 +115,7 @@ impl RequestCode {
             | Self::ChangedLag
             | Self::UntrustedBundle
             | Self::UnknownBundle
+            | Self::KeyReused
             | Self::NoReason => false,
         }
     }

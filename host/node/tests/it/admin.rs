@@ -111,10 +111,10 @@ async fn one_idempotency_key_makes_one_task() {
     assert_eq!((first.status, &first.body["outcome"]), (200, &json!("task")), "{first:?}");
     let index = u32::try_from(first.body["index"].as_u64().unwrap()).unwrap();
     // The key is used now. It makes no second task, not even with another payload or after the first task has ended.
-    for payload in [body, br#"{"payload":"0x03"}"#] {
-        let again = create(Some("key"), payload).await;
-        assert_eq!((again.status, &again.body["outcome"]), (200, &json!("used")), "{again:?}");
-    }
+    let again = create(Some("key"), body).await;
+    assert_eq!((again.status, &again.body["outcome"]), (200, &json!("used")), "{again:?}");
+    let changed = create(Some("key"), br#"{"payload":"0x03"}"#).await;
+    assert_eq!(changed.refusal(), (422, "idempotency-key-reused".to_owned()));
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     assert_eq!(cluster.handle(0).read(|state| state.tasks.len()), 1);
     // Three requests with one key at the same time.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use eigenshift_engine::Timer;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Callbacks, TaskSource};
 use eigenshift_engine::results::{ResultState, TaskResult};
+use eigenshift_engine::{Timer, Triggered};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_node::Logic;
@@ -256,6 +256,34 @@ async fn one_call_to_any_member_returns_the_result_with_its_proof() {
         assert_eq!(result(stage.get(at, SHOP, &format!("results/{}?wait=40", early.index)).await, 200), early);
     }
     stage.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_with_another_payload_is_refused_under_every_leader() {
+    // Leadership moves after each task.
+    let stage = Stage::start(Plan::of(2), Some(UNLIMITED)).await;
+    for at in [0, 1] {
+        let first = result(stage.request(at, SHOP, "order", 40).await, 200);
+        stage.cluster.ended(first.index).await;
+        let changed = stage.send(at, SHOP, "POST", "tasks?wait=40", "order", r#"{"payload":"0x2b"}"#).await;
+        assert_eq!(changed.refusal(), refusal(422, "idempotency-key-reused"));
+        assert_eq!(result(stage.request(at, SHOP, "order", 40).await, 200), first);
+    }
+    assert_eq!(stage.cluster.handle(0).read(|state| state.tasks.len()), 2);
+    stage.cluster.end().await;
+}
+
+/// `Cluster::request` leaves no payload in a member's memory, like a restart or a node of an earlier release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_never_saw_the_first_payload_compares_with_the_task() {
+    let cluster = Cluster::start(steady(2)).await;
+    cluster.request("order", *b"first").await;
+    for at in [0, 1] {
+        let check = |payload| cluster.handle(at).check_key("order".to_owned(), payload, Triggered::Used);
+        assert_eq!(check(Bytes::from_static(b"other")).await.unwrap_err().code(), "idempotency-key-reused");
+        check(Bytes::from_static(b"first")).await.unwrap();
+    }
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ use eigenshift_ledger::{Command, State, TriggerId};
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
-use eigenshift_types::logic::{Transaction, Trigger, TriggerPlan};
+use eigenshift_types::logic::{NewTask, Transaction, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, U256};
 
 use crate::waiting::Alone;
@@ -173,4 +173,34 @@ async fn a_plan_that_the_contract_refuses_for_some_blocks_ends_and_later_transac
     all_ended(&cluster).await;
     assert!(mined(&cluster).await > nonce && cluster.handle(0).read(|state| state.is_used(&id())));
     cluster.end().await;
+}
+
+/// Checks a repeated key on a node that has no memory of its payload.
+async fn repeat(cluster: &Cluster, key: &str, payload: &'static [u8]) -> Result<(), String> {
+    let checked = cluster.handle(0).check_key(key.to_owned(), Bytes::from_static(payload), Triggered::Used).await;
+    checked.map_err(|error| error.code().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_key_is_compared_with_its_plan_or_with_what_the_logic_derives() {
+    let alone = start(Plan::of(1)).await;
+    let cluster = &alone.cluster;
+    let reused = Err("idempotency-key-reused".to_owned());
+    alone.probe.on_triggers(|trigger| {
+        let Trigger::Request(payload) = trigger else { return None };
+        let request = [&b"derived from "[..], &payload[..]].concat().into();
+        Some(Ok(TriggerPlan::Create(NewTask { index: None, request, keys_expected: 1 })))
+    });
+    let index = cluster.request("derived", *b"first").await;
+    cluster.ended(index).await;
+    assert_eq!(repeat(cluster, "derived", b"derived from first").await, reused);
+    assert_eq!(repeat(cluster, "derived", b"first").await, Ok(()));
+
+    // The transaction never reaches the chain, so its plan stays open.
+    send_to(&alone.probe, Address::repeat_byte(9));
+    cluster.operators[0].sight.refuse(Some(Refuses::Transactions));
+    request(cluster).await;
+    assert_eq!(repeat(cluster, "planned", b"other").await, reused);
+    assert_eq!(repeat(cluster, "planned", b"").await, Ok(()));
+    alone.cluster.end().await;
 }
