@@ -127,6 +127,8 @@ func (plugin) Respond(task avs.Task[avs.Raw]) ([]avs.Raw, error) {
 	return []avs.Raw{fmt.Append(nil, value)}, err
 }
 
+func (plugin) Digest(_ avs.Task[avs.Raw], response avs.Raw) avs.Hash { return avs.HashOf(response) }
+
 func init() { avs.Register(plugin{}) }
 
 func main() {}

@@ -18,9 +18,10 @@ const (
 )
 
 type taskStatus struct {
-	Index        uint32
-	Phase        string
-	Certificates []certificate
+	Index          uint32
+	Phase          string
+	Certificates   []certificate
+	ReferenceBlock struct{ Hash hexBytes } `json:"reference_block"`
 }
 
 // task retries transient refusals and closed connections, with the same idempotency key.
@@ -46,11 +47,13 @@ func (c *eigenShiftCluster) attempt(ctx context.Context, number uint64) error {
 		if err != nil {
 			return fmt.Errorf("task %d: %w", task.Index, err)
 		}
-		task.Certificates = []certificate{polled}
+		task.Certificates = polled.Certificates
+		task.ReferenceBlock = polled.ReferenceBlock
 	}
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	c.results = append(c.results, result{number: number, index: task.Index, certificate: task.Certificates[0]})
+	certified := result{number: number, index: task.Index, certificate: task.Certificates[0], blockHash: task.ReferenceBlock.Hash}
+	c.results = append(c.results, certified)
 	return nil
 }
 
@@ -82,7 +85,7 @@ func (c *eigenShiftCluster) request(ctx context.Context, number uint64) (taskSta
 //
 // A single task is polled on the leader, which learns of a commit first. A node serves one query at a time, so concurrent tasks are
 // spread over all nodes.
-func (c *eigenShiftCluster) pollCertificate(ctx context.Context, index uint32) (certificate, error) {
+func (c *eigenShiftCluster) pollCertificate(ctx context.Context, index uint32) (taskStatus, error) {
 	c.pollNotice.Do(func() { log.Print("the node did not wait for a certificate: polling, which adds latency and CPU time") })
 	node := c.members[0]
 	if c.inFlight.Load() > 1 {
@@ -91,7 +94,7 @@ func (c *eigenShiftCluster) pollCertificate(ctx context.Context, index uint32) (
 	url := fmt.Sprintf("%s%s/tasks/%d", node.publicURL, avsPath, index)
 	for {
 		if err := sleep(ctx, time.Duration(c.inFlight.Load()-1)*pollIntervalPerTask); err != nil {
-			return certificate{}, err
+			return taskStatus{}, err
 		}
 		var task taskStatus
 		err := call(ctx, url, nil, nil, &task)
@@ -99,11 +102,11 @@ func (c *eigenShiftCluster) pollCertificate(ctx context.Context, index uint32) (
 		case hasStatus(err, http.StatusNotFound):
 			// A follower has not applied the task yet.
 		case err != nil:
-			return certificate{}, err
+			return taskStatus{}, err
 		case len(task.Certificates) > 0:
-			return task.Certificates[0], nil
+			return task, nil
 		case task.Phase != "open":
-			return certificate{}, errors.New("ended without a certificate: " + task.Phase)
+			return taskStatus{}, errors.New("ended without a certificate: " + task.Phase)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestARequestReturnsItsCertificateWhetherOrNotTheNodeWaits(t *testing.T) {
-	const task = `{"index": 7, "phase": "done", "certificates": [{"signers": "0x07"}]}`
+	const task = `{"index": 7, "phase": "done", "reference_block": {"hash": "0x33"}, "certificates": [{"signers": "0x07"}]}`
 	cases := []struct{ name, reply, polled string }{
 		{"waits", `{"outcome": "task", "index": 7, "task": ` + task + `}`, ""},
 		{"waits after a retry", `{"outcome": "used", "task": ` + task + `}`, ""},
@@ -25,7 +25,7 @@ func TestARequestReturnsItsCertificateWhetherOrNotTheNodeWaits(t *testing.T) {
 			if err := cluster.task(t.Context(), 3); err != nil {
 				t.Fatal(err)
 			}
-			if r := cluster.results[0]; r.index != 7 || len(r.certificate.Signers) != 1 {
+			if r := cluster.results[0]; r.index != 7 || len(r.certificate.Signers) != 1 || len(r.blockHash) != 1 {
 				t.Errorf("got %+v", r)
 			}
 		})

@@ -14,6 +14,7 @@ import (
 
 const (
 	thresholdPercent = 67
+	chainID          = 31337
 	// maxVerified limits the certificates that are verified after each turn.
 	maxVerified = 200
 )
@@ -27,6 +28,8 @@ type result struct {
 	number      uint64
 	index       uint32
 	certificate certificate
+	// blockHash is that of the task's reference block. The central aggregator has none.
+	blockHash hexBytes
 }
 
 // verifySample verifies some of the results. Doing so while tasks run would take CPU time from the nodes.
@@ -49,7 +52,7 @@ func (r result) verify(operators []operator) error {
 	if !bytes.Equal(r.certificate.Payload, expected) {
 		return errors.New("wrong payload")
 	}
-	if !bytes.Equal(r.certificate.Digest, keccak(expected)) {
+	if !bytes.Equal(r.certificate.Digest, r.digest(expected)) {
 		return errors.New("wrong digest")
 	}
 
@@ -70,6 +73,17 @@ func (r result) verify(operators []operator) error {
 		return fmt.Errorf("malformed signature: %w", err)
 	}
 	return checkSignature(hashToG1(r.certificate.Digest), signature, aggregateKey)
+}
+
+// digest returns the SDKs' task digest. Without a block, it returns the hash of the payload, which the central aggregator's operators sign.
+func (r result) digest(payload []byte) []byte {
+	if r.blockHash == nil {
+		return keccak(payload)
+	}
+	serviceManager, _ := new(big.Int).SetString(serviceManagerAddress, 0)
+	request := word(new(big.Int).SetUint64(r.number))
+	index := word(big.NewInt(int64(r.index)))
+	return keccak(slices.Concat(word(big.NewInt(chainID)), word(serviceManager), index, keccak(request), r.blockHash, keccak(payload)))
 }
 
 func reachesThreshold(signed *big.Int, operators []operator) bool {

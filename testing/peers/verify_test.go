@@ -80,3 +80,12 @@ func TestOnlyAnUnchangedCertificatePasses(t *testing.T) {
 		})
 	}
 }
+
+func TestTheDigestOfANodesResultCoversItsTask(t *testing.T) {
+	r := recordedResult(t)
+	r.blockHash = word(big.NewInt(100))
+	// The Python SDK's hash function gives this value.
+	if got := hex.EncodeToString(r.digest(r.certificate.Payload)); got != "3ae8831ecbd72bf63b3ce2cd552e5d23aac2201c8131cbdfdaa3591e7dacf2be" {
+		t.Errorf("got %s", got)
+	}
+}

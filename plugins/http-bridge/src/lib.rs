@@ -23,7 +23,7 @@ pub mod contract;
 pub mod service;
 pub mod settings;
 
-use eigenshift_guest::{Avs, Chain, Peer, Rejection, ResponseKey, Task, TaskError};
+use eigenshift_guest::{Avs, B256, Chain, Payload, Peer, Rejection, ResponseKey, Task, TaskError, keccak256};
 use settings::{Answer, Question, Settings};
 
 pub struct HttpBridge;
@@ -44,6 +44,10 @@ impl Avs for HttpBridge {
 
     fn key(_task: &Task<Question>, answer: &Answer) -> ResponseKey {
         answer.key.clone()
+    }
+
+    fn digest(_task: &Task<Question>, response: &Answer) -> B256 {
+        keccak256(response.encode())
     }
 
     fn check(task: &Task<Question>, _peer: &Peer<()>, answer: &Answer) -> Result<(), Rejection> {

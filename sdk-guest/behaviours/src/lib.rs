@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Instant, UNIX_EPOCH};
 
 use eigenshift_guest::codec::json;
-use eigenshift_guest::{Avs, Chain, Task, TaskError, http, keyvalue, secrets};
+use eigenshift_guest::{Avs, B256, Chain, Payload, Task, TaskError, http, keccak256, keyvalue, secrets};
 
 const URL: &str = "https://api.example.org/price";
 
@@ -72,6 +72,10 @@ impl Avs for Plugin {
 
     fn on_task_request(task: &Task<Vec<u8>>, _chain: &Chain) -> Result<Vec<Vec<u8>>, TaskError> {
         Ok(vec![show(&task.request)?])
+    }
+
+    fn digest(_task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+        keccak256(response.encode())
     }
 }
 

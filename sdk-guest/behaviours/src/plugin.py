@@ -8,7 +8,20 @@ import uuid
 from datetime import date, datetime, timezone
 from pathlib import Path
 
-from eigenshift import Avs, Failure, InvalidTask, NotApplicable, RetryAfter, Task, codec, http, keyvalue, log, secrets
+from eigenshift import (
+    Avs,
+    Failure,
+    InvalidTask,
+    NotApplicable,
+    RetryAfter,
+    Task,
+    codec,
+    http,
+    keccak256,
+    keyvalue,
+    log,
+    secrets,
+)
 
 URL = "https://api.example.org/price"
 
@@ -87,3 +100,6 @@ class Plugin(Avs[bytes, bytes]):
 
     def on_task_request(self, task: Task[bytes]) -> list[bytes]:
         return [show(task.request.decode()).encode()]
+
+    def digest(self, task: Task[bytes], response: bytes) -> bytes:
+        return keccak256(response)

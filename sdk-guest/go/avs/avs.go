@@ -25,8 +25,8 @@ package avs
 
 import "eigenshift/internal/codec"
 
-// Plugin is the logic of an AVS. Embed [Defaults], and write Describe and Respond. Requests and responses are encoded
-// with [Encode].
+// Plugin is the logic of an AVS. Embed [Defaults], and write Describe, Respond and Digest. Requests and responses
+// are encoded with [Encode].
 //
 // All methods except Respond must be deterministic: every node calls them and must get the same result.
 type Plugin[Req, Resp any] interface {
@@ -42,9 +42,9 @@ type Plugin[Req, Resp any] interface {
 	// needs its own key.
 	Key(task Task[Req], response Resp) []byte
 
-	// Digest returns what operators sign, and what the contract computes again. It must cover chain id, contract, task
-	// index and request, and the reference block if the result depends on it. Otherwise the signature is also valid for
-	// another question. The default covers only the response.
+	// Digest returns what operators sign. Return [TaskDigest], unless a contract computes another digest. That one must
+	// cover chain id, contract, task index and request, and the reference block if the result depends on it. Otherwise
+	// the signature is also valid for another question.
 	Digest(task Task[Req], response Resp) Hash
 
 	// Extension returns unsigned data that an operator sends to the aggregator with its response. The aggregator calls it
@@ -56,8 +56,7 @@ type Plugin[Req, Resp any] interface {
 	Check(task Task[Req], peer Peer, response Resp) error
 }
 
-// Defaults implements all methods of [Plugin] except Describe. They suit an AVS with one response per task, whose
-// contract checks keccak256(abi.encode(response)).
+// Defaults implements all methods of [Plugin] except Describe and Digest. They suit an AVS with one response per task.
 type Defaults[Req, Resp any] struct{}
 
 // Respond has no response. A plugin that registers an observer needs none.
@@ -67,15 +66,6 @@ func (Defaults[Req, Resp]) Respond(Task[Req]) ([]Resp, error) {
 
 // Key returns "0".
 func (Defaults[Req, Resp]) Key(Task[Req], Resp) []byte { return []byte("0") }
-
-// Digest returns the hash of the encoded response. It panics if the response cannot be encoded.
-func (Defaults[Req, Resp]) Digest(_ Task[Req], response Resp) Hash {
-	data, err := Encode(response)
-	if err != nil {
-		panic(err)
-	}
-	return Keccak256(data)
-}
 
 // Extension returns none.
 func (Defaults[Req, Resp]) Extension(Task[Req], Resp) []byte { return nil }

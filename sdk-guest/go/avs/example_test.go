@@ -25,6 +25,10 @@ func (Squaring) Respond(task avs.Task[uint32]) ([]Response, error) {
 	return []Response{{TaskIndex: task.Index, Squared: number * number}}, nil
 }
 
+func (Squaring) Digest(task avs.Task[uint32], response Response) avs.Hash {
+	return avs.TaskDigest(task, response)
+}
+
 func Example() {
 	// In an init function of package main:
 	avs.Register(Squaring{})
@@ -35,7 +39,7 @@ func Example() {
 		panic(err)
 	}
 	fmt.Println(signed[0].Response, signed[0].Digest)
-	// Output: {7 144} 0x33293d6e725bb74c04f03766697d470bc6cf4e6f108a953a8e2d615df8d8ee18
+	// Output: {7 144} 0x8b24c71d624437043cccb4bebf55fb24eaa3406281f3e546f51b9a0c3c5c4f0d
 }
 
 func ExampleParseAddress() {

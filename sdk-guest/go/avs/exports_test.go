@@ -34,6 +34,8 @@ func (s squaring) Respond(task Task[uint64]) ([]square, error) {
 	return []square{{task.Index, new(big.Int).SetUint64(task.Request * task.Request)}}, nil
 }
 
+func (squaring) Digest(task Task[uint64], response square) Hash { return TaskDigest(task, response) }
+
 func (s squaring) Extension(Task[uint64], square) []byte { return s.extension }
 
 func (squaring) Check(task Task[uint64], _ Peer, response square) error {
@@ -51,8 +53,8 @@ var (
 	answer = abi.MustEncode(uint32(7), uint64(144))
 )
 
-// answerDigest is the golden digest of plugins/templates/incredible-squaring/rust.
-const answerDigest = "0x33293d6e725bb74c04f03766697d470bc6cf4e6f108a953a8e2d615df8d8ee18"
+// answerDigest is the golden digest of plugins/templates/incredible-squaring/go.
+const answerDigest = "0xa930e07d628f6c29de1aa1a02330c9ba0185aa9003d031ab2e0e302c0618de47"
 
 func hostTask(request []byte) wire.Task {
 	return wire.Task{

@@ -8,7 +8,14 @@ from .avs import Avs, Fold, Observer
 
 def load() -> tuple[Any, Any]:
     """Returns the instance of `Plugin`, and its `Avs`. They differ for the classes of `onchain`."""
-    plugin: Any = getattr(import_module("plugin"), "Plugin", object)()
+    plugin_class: Any = getattr(import_module("plugin"), "Plugin", object)
+    if "digest" in getattr(plugin_class, "__abstractmethods__", ()):
+        raise SystemExit(
+            "the class `Plugin` in src/plugin.py must define `digest(self, task, response)`. Return "
+            "`self.task_digest(task, response)`, or `keccak256(self.response.encode(response))` if your contract "
+            "checks the hash of the response alone"
+        )
+    plugin: Any = plugin_class()
     avs: Any = plugin if Avs in type(cast(object, plugin)).__mro__ else getattr(plugin, "callbacks", object)()
     bases = type(cast(object, avs)).__mro__
     if Avs not in bases:

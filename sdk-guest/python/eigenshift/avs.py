@@ -46,12 +46,28 @@ class Avs(ABC, Generic[RequestT, ResponseT]):
         """Returns the subject of a response: 1 to 64 bytes. Each response to a task needs its own key."""
         return b"0"
 
+    @abstractmethod
     def digest(self, task: Task[RequestT], response: ResponseT) -> bytes:
-        """Returns what operators sign. The default covers only the response.
+        """Returns what operators sign. Return `self.task_digest(task, response)`, unless a contract computes another.
 
-        For a contract, also cover chain id, contract, task index and request, or the signature can be replayed.
+        That digest must cover chain id, contract, task index and request, or the signature can be replayed.
         """
-        return keccak256(self.response.encode(response))
+
+    def task_digest(self, task: Task[RequestT], response: ResponseT) -> bytes:
+        """Returns the digest that binds a response to its whole task. `task verify` checks it without the plugin.
+
+        In Solidity, it is `keccak256(abi.encode(block.chainid, serviceManager, index, keccak256(request), blockHash,
+        keccak256(response)))`, with the encoded request and response, and the hash of the reference block.
+        """
+        words = [
+            task.service.chain_id.to_bytes(32, "big"),
+            task.service.service_manager.rjust(32, b"\0"),
+            task.index.to_bytes(32, "big"),
+            keccak256(self.request.encode(task.request)),
+            task.reference_block.hash,
+            keccak256(self.response.encode(response)),
+        ]
+        return keccak256(b"".join(words))
 
     def extension(self, task: Task[RequestT], response: ResponseT) -> bytes:
         """Returns unsigned data for the aggregator. Unless you override this, peers may not send any."""

@@ -12,6 +12,7 @@ class Plugin(Avs, Rotation):
     name = schema = "test"
     request = response = codec.RAW
     def next_leader(self, candidates, last, seed): return 0
+    def digest(self, task, response): return self.task_digest(task, response)
 """
 
 

@@ -1,16 +1,36 @@
 //! The callbacks that handle a task.
 
-use crate::{AggregateKey, B256, Chain, Payload, Peer, Rejection, ResponseKey, Signable, Task, TaskError, keccak256};
+use alloy_sol_types::SolValue;
 
-/// The logic of an AVS. You have to write the types, the constants and [`on_task_request`](Self::on_task_request). The
-/// other methods have defaults, for an AVS with one response per task whose contract checks
-/// `keccak256(abi.encode(response))`.
+use crate::{
+    AggregateKey, B256, Chain, Payload, Peer, Rejection, ResponseKey, Signable, Task, TaskError, U256, keccak256,
+};
+
+/// Returns the digest that binds a response to its whole task. `eigenshift task verify` checks it without the plugin.
+///
+/// In Solidity, it is `keccak256(abi.encode(block.chainid, serviceManager, index, keccak256(request), blockHash,
+/// keccak256(response)))`, with the encoded request and response, and the hash of the reference block.
+#[must_use]
+pub fn task_digest<Q: Payload, R: Payload>(task: &Task<Q>, response: &R) -> B256 {
+    let signed = (
+        U256::from(task.service.chain_id),
+        task.service.service_manager,
+        task.index,
+        keccak256(task.request.encode()),
+        task.reference_block.hash,
+        keccak256(response.encode()),
+    );
+    keccak256(signed.abi_encode())
+}
+
+/// The logic of an AVS. You have to write the types, the constants, [`on_task_request`](Self::on_task_request) and
+/// [`digest`](Self::digest). The other methods have defaults, for an AVS with one response per task.
 ///
 /// All methods except `on_task_request` must be deterministic: every node calls them and must get the same result.
 pub trait Avs: Sized {
     /// The request of a task.
     type Request: Payload;
-    /// One operator's response. It should contain the task's index. Otherwise an old signature could answer a new task.
+    /// One operator's response.
     type Response: Payload;
     /// Data that an operator sends to the aggregator with its response. It is not signed. `()` when there is none.
     type Extension: Payload + Default;
@@ -36,12 +56,35 @@ pub trait Avs: Sized {
         ResponseKey::single()
     }
 
-    /// Returns the digest that operators sign and that the contract computes again. It must cover chain id, contract,
-    /// task index and request, and the reference block if the result depends on it. Otherwise the signature is also
-    /// valid for another question. The default covers only the response: see "What a digest must cover" in the guide.
+    /// Returns the digest that operators sign. Return [`task_digest`], unless a contract computes another digest: then
+    /// see "What a digest must cover" in the guide.
+    ///
+    /// A plugin without this function does not build, because operators never sign a second digest for a task:
+    ///
+    /// ```compile_fail,E0080
+    /// # use eigenshift_guest::{Avs, B256, Task};
+    /// struct Unnamed;
+    ///
+    /// impl Avs for Unnamed {
+    ///     type Request = Vec<u8>;
+    ///     type Response = Vec<u8>;
+    ///     type Extension = ();
+    ///     const NAME: &'static str = "unnamed";
+    ///     const VERSION: &'static str = "1.0.0";
+    ///     const SCHEMA: &'static str = "bytes -> bytes";
+    /// }
+    /// # let digest: fn(&Task<Vec<u8>>, &Vec<u8>) -> B256 = Unnamed::digest;
+    /// # std::hint::black_box(digest);
+    /// ```
     fn digest(task: &Task<Self::Request>, response: &Self::Response) -> B256 {
-        let _ = task;
-        keccak256(response.encode())
+        let _ = (task, response);
+        // Unlike the compiler's error for a missing method, this one says what to write.
+        const {
+            panic!(
+                "write `fn digest` in `impl Avs`. Return `task_digest(task, response)`, or \
+                 `keccak256(response.encode())` if your contract checks the hash of the response alone"
+            )
+        }
     }
 
     /// Returns the extension that the operator sends with a response.

@@ -131,7 +131,7 @@ where
 }
 
 /// Encodes types of [`sol!`](crate::sol) in the Solidity ABI: `abi_payload!(Request, Response)`. The bytes are those of
-/// `abi.encode(value)`, so a contract computes the default digest as `keccak256(abi.encode(value))`.
+/// `abi.encode(value)`, so a contract computes their hash as `keccak256(abi.encode(value))`.
 #[macro_export]
 macro_rules! abi_payload {
     ($($type:ty),+ $(,)?) => {$(

@@ -5,7 +5,7 @@
 //! This is a complete plugin, followed by a test that runs natively, without a host:
 //!
 //! ```
-//! use eigenshift_guest::{Avs, Chain, Task, TaskError, abi_payload, sol};
+//! use eigenshift_guest::{Avs, B256, Chain, Task, TaskError, abi_payload, sol, task_digest};
 //!
 //! sol! {
 //!     struct Question { uint32 number; }
@@ -26,11 +26,15 @@
 //!     fn on_task_request(task: &Task<Question>, _chain: &Chain) -> Result<Vec<Answer>, TaskError> {
 //!         Ok(vec![Answer { taskIndex: task.index, doubled: u64::from(task.request.number) * 2 }])
 //!     }
+//!
+//!     fn digest(task: &Task<Question>, answer: &Answer) -> B256 {
+//!         task_digest(task, answer)
+//!     }
 //! }
 //!
 //! eigenshift_guest::export!(Doubling);
 //!
-//! use eigenshift_guest::{Address, B256, BlockId, Service, testing::FakeChain};
+//! use eigenshift_guest::{Address, BlockId, Service, testing::FakeChain};
 //!
 //! let task = Task {
 //!     index: 7,
@@ -45,7 +49,7 @@
 //! ```
 //!
 //! # Layout
-//! - [`Avs`] (`avs`): the callbacks that handle a task. All but one have defaults.
+//! - [`Avs`] (`avs`): the callbacks that handle a task. [`task_digest`] is what operators sign.
 //! - [`TaskSource`], [`ChainEvents`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
 //! - [`Observe`], [`median`], [`majority`], [`within`] (`observe`): for operators that see different values.
 //! - [`onchain`]: implements these traits for a contract that inherits `AvsBase`.
@@ -118,7 +122,7 @@ pub mod wit;
 
 pub use alloy_primitives::{self, Address, B256, U256, keccak256};
 pub use alloy_sol_types;
-pub use avs::Avs;
+pub use avs::{Avs, task_digest};
 pub use chain::Chain;
 pub use codec::Payload;
 pub use error::{ChainError, DirectoryError, OutsideError, Rejection, SourceError, SubmissionError, TaskError};

@@ -36,10 +36,15 @@ export interface Common<Request, Response, Extension> extends Options {
   /** The subject of a response: 1 to 64 bytes, and different for each response to a task. The default is `'0'`. */
   key?(task: Task<Request>, response: Response): string;
   /**
-   * What operators sign. The default covers only the response. If a contract checks the digest, it must also cover
-   * chain id, contract, task index and request: otherwise the signature is valid for other questions, too.
+   * What operators sign. Write `'task'`, unless a contract computes another digest.
+   *
+   * - `'task'` binds the response to its whole task, and `eigenshift task verify` checks it without the plugin. It is
+   *   `keccak256(abi.encode(block.chainid, serviceManager, index, keccak256(request), blockHash, keccak256(response)))`,
+   *   with the encoded request and response, and the hash of the reference block.
+   * - `'response'` is `keccak256(response)`. Its signature is valid for other questions, too.
+   * - A function must cover chain id, contract, task index and request.
    */
-  digest?(task: Task<Request>, response: Response): Hex;
+  digest: 'task' | 'response' | ((task: Task<NoInfer<Request>>, response: NoInfer<Response>) => Hex);
   /** Unsigned data that goes to the aggregator with each response. */
   extension?: { codec: Codec<Extension>; create(task: Task<Request>, response: Response): Extension };
   /** Throws a `Rejection` for an invalid response, which may come from a malicious operator. */

@@ -7,12 +7,13 @@ import type * as WitSource from 'eigenshift:avs/task-source@0.1.0';
 import type * as WitSubmission from 'eigenshift:avs/task-submission@0.1.0';
 import type * as WitEvents from 'eigenshift:chains/events@0.1.0';
 import type * as WitObserver from 'eigenshift:observation/observer@0.1.0';
-import { keccak256, toBytes, toHex, utf8 } from './bytes.js';
+import { toBytes, toHex, utf8 } from './bytes.js';
 import { type Codec, NonCanonical, decodeCanonical, text } from './codec.js';
 import * as convert from './convert.js';
 import type { Definition, Directory, Observer, Options, Source, Submission } from './definition.js';
 import { Failure, Malformed, NotApplicable, Rejection, messageOf } from './errors.js';
 import { directoryError, guard, rejection, sourceError, submissionError, taskError } from './guard.js';
+import { keccak } from './keccak.js';
 import type { FoldExport } from './state.js';
 import type { Task } from './types.js';
 
@@ -68,8 +69,17 @@ function lifecycle<Q, R, O, E>(avs: Definition<Q, R, O, E>): Lifecycle {
     schema = `${avs.request.schema ?? 'bytes'} -> ${avs.response.schema ?? 'bytes'}`,
   } = avs;
   const keyOf = (task: Task<Q>, response: R) => (avs.key ? avs.key(task, response) : '0');
-  const digestOf = (task: Task<Q>, response: R, payload: Uint8Array) =>
-    toBytes(avs.digest ? avs.digest(task, response) : keccak256(payload));
+  const { digest } = avs;
+  if (digest !== 'task' && digest !== 'response' && typeof digest !== 'function') {
+    throw new TypeError(
+      "the plugin must name its digest: write `digest: 'task'`, or `digest: 'response'` if your contract checks the " +
+        'hash of the response alone',
+    );
+  }
+  const digestOf = (task: Task<Q>, response: R, payload: Uint8Array) => {
+    if (digest === 'task') return taskDigest(task, avs.request.encode(task.request), payload);
+    return digest === 'response' ? keccak(payload) : toBytes(digest.call(avs, task, response));
+  };
   return {
     describe: () => ({ name, version, schema }),
 
@@ -102,6 +112,18 @@ function lifecycle<Q, R, O, E>(avs: Definition<Q, R, O, E>): Lifecycle {
       return { taskIndex: task.index, key: utf8(keyOf(task, response)), digest: digestOf(task, response, payload) };
     }),
   };
+}
+
+function taskDigest({ service, index, referenceBlock }: Task<unknown>, request: Uint8Array, response: Uint8Array) {
+  const words = new Uint8Array(6 * 32);
+  const view = new DataView(words.buffer);
+  view.setBigUint64(24, service.chainId);
+  words.set(toBytes(service.serviceManager), 32 + 12);
+  view.setUint32(2 * 32 + 28, index);
+  words.set(keccak(request), 3 * 32);
+  words.set(toBytes(referenceBlock.hash), 4 * 32);
+  words.set(keccak(response), 5 * 32);
+  return keccak(words);
 }
 
 function encode<T>(codec: Codec<T>, value: T, what: string): Uint8Array {

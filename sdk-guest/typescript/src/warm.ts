@@ -27,7 +27,7 @@ const task = {
   referenceBlock: { number: 1n, hash },
   referenceTime: 1n,
 };
-const { taskLifecycle } = plugin({ request: type, response: type, respond: () => [value] }).exports;
+const { taskLifecycle } = plugin({ request: type, response: type, digest: 'task', respond: () => [value] }).exports;
 void taskLifecycle.onTaskRequest(task);
 for (const signable of taskLifecycle.onSubmitTaskToLeader(task, [task.request])) {
   taskLifecycle.onLeaderProcessTaskResponse(task, { ...signable, operatorId: hash });

@@ -1,13 +1,38 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ChainError, Failure, InvalidTask, NotApplicable, Rejection, RetryAfter, abi, plugin, text } from 'eigenshift';
+import {
+  ChainError, Failure, type Hex, InvalidTask, NotApplicable, Rejection, RetryAfter, abi, keccak256, plugin, raw, text,
+  toBytes,
+} from 'eigenshift';
 import { run, useHost, witTask } from 'eigenshift/testing';
+import vector from '../../testdata/task-digest.json' with { type: 'json' };
 
 const byte = abi.uint(8);
-const simple = { request: byte, response: byte, respond: () => [1] };
+const simple = { request: byte, response: byte, digest: 'task' as const, respond: () => [1] };
 const task = witTask(byte.encode(1));
 const none = new Uint8Array();
 const throwing = (error: unknown) => run(plugin({ ...simple, respond: () => Promise.reject(error) }), 1);
+
+test('the task digest equals that of the other SDKs', async () => {
+  const respond = () => [toBytes(vector.response as Hex)];
+  const [{ digest }] = await run(
+    plugin({ request: raw, response: raw, digest: 'task', respond }),
+    toBytes(vector.request as Hex),
+    {
+      index: vector.index,
+      service: { avs: 'test', chainId: BigInt(vector.chainId), serviceManager: vector.serviceManager as Hex },
+      referenceBlock: { number: 1n, hash: vector.blockHash as Hex },
+    },
+  );
+  assert.equal(digest, vector.digest);
+});
+
+test('a plugin must name its digest', async () => {
+  // @ts-expect-error Plain JavaScript can omit it.
+  assert.throws(() => plugin({ ...simple, digest: undefined }), /must name its digest/);
+  const [{ digest }] = await run(plugin({ ...simple, digest: 'response' }), 1);
+  assert.equal(digest, keccak256(byte.encode(1)));
+});
 
 test('each failure reaches the host as its own error', async () => {
   for (const [failure, tag, val] of [

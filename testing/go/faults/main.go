@@ -102,6 +102,10 @@ func collectDuringHostCalls() error {
 	return nil
 }
 
+func (plugin) Digest(task avs.Task[text], response text) avs.Hash {
+	return avs.TaskDigest(task, response)
+}
+
 func init() { avs.Register(plugin{}) }
 
 func main() {}

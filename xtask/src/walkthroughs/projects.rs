@@ -102,10 +102,29 @@ expect_failure build "native code, which cannot be part of a component: .*regex"
 /// Tests the projects in `$archive`, which a release's `eigenshift plugin new` generated: one per language, plus some templates.
 const RELEASE_PROJECTS: &str = r#"
 tar -xzf "$archive"
+# The changelog's upgrade step for a plugin with the SDK's former default digest. It must not build before that step,
+# and must give its recorded digests afterwards.
+name_digest() {
+    case "$1" in rust | rust-keeper | rust-observe | go | js | python) ;; *) return 0 ;; esac
+    if eigenshift plugin build > unnamed.txt 2>&1; then exit 1; fi
+    grep -i digest unnamed.txt
+    case "$1" in
+    rust*) sed -i '/^impl Avs for/a\
+    fn digest(_: &Task<Self::Request>, response: &Self::Response) -> eigenshift_guest::B256 {\
+        eigenshift_guest::keccak256(eigenshift_guest::Payload::encode(response))\
+    }' src/lib.rs ;;
+    go) echo 'func (Plugin) Digest(_ avs.Task[Request], response Response) avs.Hash { return avs.HashOf(response) }' \
+        >> logic/squaring.go ;;
+    js) sed -i "/^export default plugin/a\  digest: 'response'," src/plugin.ts ;;
+    python) sed -i 's/^from eigenshift import .*/&, keccak256/' src/plugin.py
+        echo '    def digest(self, task, response): return keccak256(self.response.encode(response))' \
+            >> src/plugin.py ;;
+    esac
+}
 check() {
     (
         cd "$1"; eigenshift plugin build; eigenshift plugin test
-        eigenshift plugin update --no-library; eigenshift plugin build; eigenshift plugin test
+        eigenshift plugin update --no-library; name_digest "$1"; eigenshift plugin build; eigenshift plugin test
     ) > "$1.log" 2>&1
 }
 languages=(js python go)

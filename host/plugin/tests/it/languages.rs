@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use eigenshift_plugin::{Grants, Host, Plugin};
 use eigenshift_testing::sandbox::fixtures::{chain, host, peer, task};
 use eigenshift_types::logic::{AggregateKey, PeerResponse, Signable, Task};
-use eigenshift_types::{Bundle, Bytes, ResponseKey, U256, keccak256};
+use eigenshift_types::{B256, Bundle, Bytes, ResponseKey, U256, keccak256};
 
 /// The same plugin in Rust, Go, JavaScript and Python.
 const PLUGINS: [&str; 4] =
@@ -53,6 +53,20 @@ fn small(words: &[u64]) -> Vec<u8> {
     abi(&words.iter().map(|word| U256::from(*word)).collect::<Vec<_>>())
 }
 
+/// The SDKs' task digest for the fixture's task with this request.
+fn task_digest(request: &[u8], response: &[u8]) -> B256 {
+    let Task { index, service, reference_block, .. } = task();
+    let words = [
+        U256::from(service.chain_id).into(),
+        service.service_manager.into_word(),
+        U256::from(index).into(),
+        keccak256(request),
+        reference_block.hash,
+        keccak256(response),
+    ];
+    keccak256(words.map(|word: B256| word.0).concat())
+}
+
 fn key() -> ResponseKey {
     ResponseKey::new(Bytes::from_static(b"0")).unwrap()
 }
@@ -73,7 +87,7 @@ fn cases() -> Vec<Case> {
         let answer = abi(&[U256::from(index), number * number]);
         let answers = Outcome::Answers(vec![answer.clone().into()]);
         case("a number", &abi(&[number]), Call::Request, Expected::Exactly(answers));
-        let digest = keccak256(&answer);
+        let digest = task_digest(&abi(&[number]), &answer);
         let signed = Signable { key: key(), payload: answer.clone().into(), digest, extension: Bytes::new() };
         let signed = Expected::Exactly(Outcome::Signed(vec![signed]));
         case("own answer", &abi(&[number]), Call::Submit(vec![answer.clone()]), signed);

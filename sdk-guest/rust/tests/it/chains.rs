@@ -3,8 +3,8 @@ use eigenshift_guest::testing::{FakeChain, Outside};
 use eigenshift_guest::wit::chain_events::exports::eigenshift::chains::events::{self, Guest as _};
 use eigenshift_guest::wit::lifecycle::eigenshift::avs::types as wire;
 use eigenshift_guest::{
-    Address, Avs, B256, BlockId, Chain, ChainError, ChainEvents, EventLog, Header, Plan, Service, SourceError,
-    TaskSource, Trigger, chains, sol,
+    Address, Avs, B256, BlockId, Chain, ChainError, ChainEvents, EventLog, Header, Plan, Service, SourceError, Task,
+    TaskSource, Trigger, chains, sol, task_digest,
 };
 
 sol! {
@@ -23,6 +23,10 @@ impl Avs for Relay {
     const NAME: &'static str = "relay";
     const VERSION: &'static str = "";
     const SCHEMA: &'static str = "";
+
+    fn digest(task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+        task_digest(task, response)
+    }
 }
 
 impl TaskSource for Relay {

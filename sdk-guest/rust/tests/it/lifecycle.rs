@@ -2,8 +2,8 @@ use eigenshift_guest::glue::Adapter;
 use eigenshift_guest::wit::lifecycle::eigenshift::avs::types as wire;
 use eigenshift_guest::wit::lifecycle::exports::eigenshift::avs::task_lifecycle::{Guest, PeerResponse};
 use eigenshift_guest::{
-    Avs, B256, Chain, ChainError, Payload, Peer, Rejection, ResponseKey, Task, TaskError, abi_payload, json_payload,
-    keccak256, sol,
+    Avs, B256, Chain, ChainError, Payload, Peer, Rejection, ResponseKey, Task, TaskError, U256, abi_payload,
+    json_payload, keccak256, sol, task_digest,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ struct Note {
 }
 json_payload!(Note);
 
-/// A plugin that uses all the defaults.
+/// A plugin that uses all the defaults, and the SDK's digest.
 struct Plain;
 
 impl Avs for Plain {
@@ -35,6 +35,10 @@ impl Avs for Plain {
 
     fn on_task_request(task: &Task<Ask>, _chain: &Chain) -> Result<Vec<Reply>, TaskError> {
         Ok((0..task.request.count).map(|number| Reply { taskIndex: task.index, number }).collect())
+    }
+
+    fn digest(task: &Task<Ask>, response: &Reply) -> B256 {
+        task_digest(task, response)
     }
 }
 eigenshift_guest::export!(Plain);
@@ -59,6 +63,10 @@ impl Avs for Keyed {
 
     fn key(_: &Task<Ask>, response: &Reply) -> ResponseKey {
         ResponseKey::new(response.number.to_string()).unwrap()
+    }
+
+    fn digest(task: &Task<Ask>, response: &Reply) -> B256 {
+        task_digest(task, response)
     }
 
     fn extension(_: &Task<Ask>, response: &Reply) -> Note {
@@ -114,10 +122,39 @@ fn a_response_has_the_same_key_and_digest_when_it_is_signed_and_when_it_is_recei
     assert_eq!(signable[0].payload, responses[0]);
     assert_eq!(signable[0].key, b"0");
     assert_eq!(signable[0].extension, b"");
-    assert_eq!(signable[0].digest, keccak256(&responses[0]).to_vec());
+    let words = [U256::from(31337), U256::from_be_slice(&[0x22; 20]), U256::from(5)].map(B256::from);
+    let hashes = [keccak256(asking(1).request), B256::repeat_byte(0x33), keccak256(&responses[0])];
+    let signed: Vec<u8> = words.iter().chain(&hashes).flat_map(|word| word.0).collect();
+    assert_eq!(signable[0].digest, keccak256(signed).to_vec());
 
     let found = Adapter::<Plain>::on_leader_process_task_response(asking(1), peer(responses[0].clone(), b"")).unwrap();
     assert_eq!((found.task_index, found.key, found.digest), (5, signable[0].key.clone(), signable[0].digest.clone()));
+}
+
+#[test]
+fn the_task_digest_equals_that_of_the_other_sdks() {
+    struct Raw;
+    impl Avs for Raw {
+        type Request = Vec<u8>;
+        type Response = Vec<u8>;
+        type Extension = ();
+        const NAME: &'static str = "";
+        const VERSION: &'static str = "";
+        const SCHEMA: &'static str = "";
+
+        fn digest(task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+            task_digest(task, response)
+        }
+    }
+    let vector: serde_json::Value = serde_json::from_str(include_str!("../../../testdata/task-digest.json")).unwrap();
+    let bytes = |name: &str| eigenshift_guest::alloy_primitives::hex::decode(vector[name].as_str().unwrap()).unwrap();
+    let mut task = task(bytes("request"));
+    task.index = u32::try_from(vector["index"].as_u64().unwrap()).unwrap();
+    task.service.chain_id = vector["chainId"].as_u64().unwrap();
+    task.service.service_manager = bytes("serviceManager");
+    task.reference_block.hash = bytes("blockHash");
+    let signable = Adapter::<Raw>::on_submit_task_to_leader(task, vec![bytes("response")]).unwrap();
+    assert_eq!(signable[0].digest, bytes("digest"));
 }
 
 #[test]
@@ -189,6 +226,10 @@ fn the_plugin_gets_the_task_that_the_host_sent() {
         const NAME: &'static str = "";
         const VERSION: &'static str = "";
         const SCHEMA: &'static str = "";
+
+        fn digest(task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+            task_digest(task, response)
+        }
 
         fn on_task_request(task: &Task<Vec<u8>>, _: &Chain) -> Result<Vec<Vec<u8>>, TaskError> {
             assert_eq!(task.index, 5);

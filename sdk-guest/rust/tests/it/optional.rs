@@ -7,7 +7,7 @@ use eigenshift_guest::wit::task_submission::exports::eigenshift::avs::task_submi
 use eigenshift_guest::{
     Address, Avs, B256, BlockId, Candidate, Certificate, Chain, ChainError, Decision, DirectoryError, EventFilter,
     EventLog, Header, OperatorDirectory, Plan, Rotation, Service, SourceError, SubmissionError, Task, TaskError,
-    TaskSource, TaskSubmission, Transaction, Trigger, U256, sol,
+    TaskSource, TaskSubmission, Transaction, Trigger, U256, sol, task_digest,
 };
 
 sol! {
@@ -28,6 +28,10 @@ impl Avs for Full {
 
     fn on_task_request(_: &Task<Vec<u8>>, _: &Chain) -> Result<Vec<Vec<u8>>, TaskError> {
         Ok(vec![])
+    }
+
+    fn digest(task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+        task_digest(task, response)
     }
 }
 

@@ -182,8 +182,8 @@ fn without_base(model: &Model, observe: bool) -> String {
     let (respond, observer, export) = if observe { ("", OBSERVE, ", Observe") } else { (RESPOND, "", "") };
     format!(
         r#"use eigenshift_guest::{{
-    Avs, B256, BlockId, Certificate, Chain, Decision, EventFilter, Payload, Plan, Service, SourceError,
-    SubmissionError, Task, TaskError, TaskSource, TaskSubmission, Trigger, keccak256,
+    Avs, B256, BlockId, Certificate, Chain, Decision, EventFilter, Plan, Service, SourceError, SubmissionError,
+    Task, TaskError, TaskSource, TaskSubmission, Trigger, task_digest,
 }};
 
 // TODO: choose both types from `bindings`, which has the contract's structs, and list their fields in `SCHEMA`.
@@ -200,10 +200,10 @@ impl Avs for Plugin {{
     const VERSION: &'static str = env!("CARGO_PKG_VERSION");
     const SCHEMA: &'static str = "bytes -> bytes";
 {respond}
-    fn digest(_task: &Task<Request>, response: &Response) -> B256 {{
+    fn digest(task: &Task<Request>, response: &Response) -> B256 {{
         // TODO: compute the same digest as the contract. It must also cover the chain id, the contract's address and
         // the request, or a signature can be replayed.
-        keccak256(response.encode())
+        task_digest(task, response)
     }}
 }}
 {observer}

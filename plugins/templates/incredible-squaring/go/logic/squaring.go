@@ -45,6 +45,11 @@ func (Plugin) Respond(task avs.Task[Request]) ([]Response, error) {
 	return []Response{{TaskIndex: task.Index, NumberSquared: squared}}, nil
 }
 
+// Digest returns what operators sign: the response together with its task.
+func (Plugin) Digest(task avs.Task[Request], response Response) avs.Hash {
+	return avs.TaskDigest(task, response)
+}
+
 // Check rejects a response to another task. The response may come from a malicious operator.
 func (Plugin) Check(task avs.Task[Request], _ avs.Peer, response Response) error {
 	if response.TaskIndex != task.Index {

@@ -23,6 +23,9 @@ class Plugin(Avs[int, Response]):
             raise InvalidTask(f"the square of {task.request} exceeds uint256")
         return [Response(task.index, squared)]
 
+    def digest(self, task: Task[int], response: Response) -> bytes:
+        return self.task_digest(task, response)
+
     def check(self, task: Task[int], peer: Peer, response: Response) -> None:
         if response.task_index != task.index:
             raise Rejection("wrong-task", f"the response is for task {response.task_index}")

@@ -3,7 +3,7 @@
 //! Each task has one response with the exact square. When the square is too large, the plugin refuses the task. An
 //! administrator sends the requests, and no contract is involved.
 
-use eigenshift_guest::{Avs, Chain, Peer, Rejection, Task, TaskError, abi_payload, sol};
+use eigenshift_guest::{Avs, B256, Chain, Peer, Rejection, Task, TaskError, abi_payload, sol, task_digest};
 
 sol! {
     /// The request of a task.
@@ -32,6 +32,10 @@ impl Avs for IncredibleSquaring {
         let squared =
             squared.ok_or_else(|| TaskError::InvalidTask(format!("the square of {number} exceeds uint256")))?;
         Ok(vec![Response { taskIndex: task.index, numberSquared: squared }])
+    }
+
+    fn digest(task: &Task<Request>, response: &Response) -> B256 {
+        task_digest(task, response)
     }
 
     fn check(task: &Task<Request>, _peer: &Peer<()>, response: &Response) -> Result<(), Rejection> {

@@ -3,6 +3,8 @@ import { InvalidTask, Rejection, abi, plugin } from 'eigenshift';
 export default plugin({
   request: abi.struct({ numberToBeSquared: abi.uint(256) }),
   response: abi.struct({ taskIndex: abi.uint(32), numberSquared: abi.uint(256) }),
+  // Operators sign the response together with its task.
+  digest: 'task',
 
   // Does the AVS's work. All operators must get the same result.
   respond(task) {

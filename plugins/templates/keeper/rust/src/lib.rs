@@ -5,8 +5,8 @@
 //! the slot's block, and an upkeep that fails there is ignored by every member.
 
 use eigenshift_guest::{
-    Address, Avs, BlockId, Chain, Plan, Service, SourceError, Task, TaskError, TaskSource, Transaction, Trigger,
-    alloy_primitives::Bytes, config, keccak256, sol, warn,
+    Address, Avs, B256, BlockId, Chain, Plan, Service, SourceError, Task, TaskError, TaskSource, Transaction, Trigger,
+    alloy_primitives::Bytes, config, keccak256, sol, task_digest, warn,
 };
 
 sol! {
@@ -68,6 +68,10 @@ impl Avs for Plugin {
 
     fn on_task_request(_task: &Task<Vec<u8>>, _chain: &Chain) -> Result<Vec<Vec<u8>>, TaskError> {
         Err(TaskError::InvalidTask("a keeper signs nothing".to_owned()))
+    }
+
+    fn digest(task: &Task<Vec<u8>>, response: &Vec<u8>) -> B256 {
+        task_digest(task, response)
     }
 }
 

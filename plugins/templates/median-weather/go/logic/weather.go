@@ -66,6 +66,11 @@ func (Plugin) Combine(task avs.Task[Request], seen []observe.Observation[Tenths]
 	return []Response{{TaskIndex: task.Index, Tenths: median}}, err
 }
 
+// Digest returns what operators sign: the response together with its task.
+func (Plugin) Digest(task avs.Task[Request], response Response) avs.Hash {
+	return avs.TaskDigest(task, response)
+}
+
 // Check rejects a response to another task. The response may come from a malicious operator.
 func (Plugin) Check(task avs.Task[Request], _ avs.Peer, response Response) error {
 	if response.TaskIndex != task.Index {

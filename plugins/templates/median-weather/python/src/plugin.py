@@ -31,6 +31,9 @@ class Plugin(Observer[Request, Response, int]):
     def combine(self, task: Task[Request], seen: list[Observed[int]]) -> list[Response]:
         return [Response(task.index, median(seen, lambda tenths: tenths))]
 
+    def digest(self, task: Task[Request], response: Response) -> bytes:
+        return self.task_digest(task, response)
+
     def check(self, task: Task[Request], peer: Peer, response: Response) -> None:
         if response.task_index != task.index:
             raise Rejection("wrong-task", f"the response is for task {response.task_index}")

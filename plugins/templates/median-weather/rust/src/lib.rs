@@ -2,7 +2,8 @@
 
 use eigenshift_guest::codec::Text;
 use eigenshift_guest::{
-    Avs, Chain, Observe, Observed, Payload, Peer, Question, Rejection, Task, TaskError, abi_payload, http, median, sol,
+    Avs, B256, Chain, Observe, Observed, Payload, Peer, Question, Rejection, Task, TaskError, abi_payload, http,
+    median, sol, task_digest,
 };
 
 sol! {
@@ -23,6 +24,10 @@ impl Avs for Weather {
     const NAME: &'static str = env!("CARGO_PKG_NAME");
     const VERSION: &'static str = env!("CARGO_PKG_VERSION");
     const SCHEMA: &'static str = "(uint32 station) -> (uint32 taskIndex, int16 tenths)";
+
+    fn digest(task: &Task<Request>, response: &Response) -> B256 {
+        task_digest(task, response)
+    }
 
     fn check(task: &Task<Request>, _peer: &Peer<()>, response: &Response) -> Result<(), Rejection> {
         if response.taskIndex != task.index {

@@ -8,6 +8,8 @@ const Tenths = decimal(abi.int(16));
 export default plugin({
   request: abi.struct({ station: abi.uint(32) }),
   response: abi.struct({ taskIndex: abi.uint(32), tenths: abi.int(16) }),
+  // Operators sign the response together with its task.
+  digest: 'task',
   observation: Tenths,
 
   async observe({ request }) {
