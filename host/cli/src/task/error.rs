@@ -46,6 +46,19 @@ pub(crate) enum ResultFileError {
     /// The operators signed a message that does not belong to the file's payload or task.
     #[error("the payload for key {key} is not what the operators signed: {why}")]
     Payload { key: ResponseKey, why: String },
+    /// The signed message is not the SDKs' task digest of this payload and task. Somebody has altered the file, or the
+    /// plugin has a digest of its own.
+    #[error(
+        "the payload and request for key {key} are not proven: the file was altered, or the plugin has its own digest; \
+         in that case, add --component and --service-manager"
+    )]
+    NotProven { key: ResponseKey },
+    /// The signatures prove the payload, but would also fit another request: the plugin's digest does not cover it.
+    #[error(
+        "the signatures for key {key} do not prove the request: do not rely on this result, and ask the AVS's team \
+         for a digest that covers the request"
+    )]
+    Request { key: ResponseKey },
 }
 
 impl ResultFileError {
@@ -63,6 +76,8 @@ impl ResultFileError {
             Self::BelowThreshold { .. } => "result-below-threshold",
             Self::Plugin(_) => "result-plugin-unusable",
             Self::Payload { .. } => "result-payload-not-signed",
+            Self::NotProven { .. } => "result-not-proven",
+            Self::Request { .. } => "result-request-not-signed",
         }
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct FileArgs {
     pub rpc: Option<String>,
     #[command(flatten)]
     terms: Terms,
-    /// The AVS's plugin, as a release or a component. It verifies that the signed messages belong to the payloads.
+    /// The AVS's plugin, as a release or a component. Needed only if it does not sign the SDKs' task digest.
     #[arg(long, value_name = "FILE", requires = "service_manager")]
     component: Option<PathBuf>,
     /// The plugin's avs.toml, unless --component is a release.
@@ -52,8 +52,7 @@ struct Report {
     chain_id: u64,
     index: TaskIndex,
     reference_block: BlockRef,
-    /// Whether the plugin has derived each message from its payload.
-    payloads_verified: bool,
+    request: Bytes,
     certificates: Vec<VerifiedCertificate>,
 }
 
@@ -81,14 +80,15 @@ pub(super) async fn verify(path: &Path, rpc: &str, avs: Option<&str>, args: &Fil
     for certificate in &result.certificates {
         certificates.push(check_certificate(&chain, &args.terms, &result, certificate).await?);
     }
-    if let Some(component) = &args.component {
-        messages::check(&env, component, args.manifest.as_deref(), avs, &result).await?;
+    match &args.component {
+        Some(component) => messages::check(&env, component, args.manifest.as_deref(), avs, &result).await?,
+        None => messages::check_task_digests(&result)?,
     }
     let report = Report {
         chain_id: result.chain_id,
         index: result.index,
         reference_block: result.reference_block,
-        payloads_verified: args.component.is_some(),
+        request: result.request,
         certificates,
     };
     if args.json {
@@ -175,14 +175,7 @@ fn print(report: &Report) {
             ));
         }
     }
-    if report.payloads_verified {
-        say("Verified: the plugin derives each message from its payload and this task.");
-        say("Not verified: any field of the task that the plugin's digest does not cover.");
-    } else {
-        say(
-            "Not verified: that each message belongs to this task and to the payload above it. Add --component to check that.",
-        );
-    }
+    say(&format!("Verified: each message belongs to its payload and to the request {}.", report.request));
     say("Not verified: the task's state, and that the file has all of the task's certificates.");
 }
 

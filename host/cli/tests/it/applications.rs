@@ -150,7 +150,18 @@ async fn long_a_generated_client_gets_a_proof_that_the_genuine_verifier_and_task
     assert!(matches!(submit(&forged_proof).await, Err(Error::Reverted(_))));
 
     let said = verify(&workspace, set, &format!("\u{feff}{file}"), &["--threshold", "80"]).success();
-    assert!(said.contains("verified: the message") && said.contains("Add --component"), "{said}");
+    assert!(said.contains("verified: the message") && said.contains(&request.to_string()), "{said}");
+    let alterations: [fn(&mut TaskResult); 2] = [
+        |result| result.certificates[0].payload = (result.index, U256::from(999)).abi_encode().into(),
+        |result| result.request = U256::from(13).abi_encode().into(),
+    ];
+    for alter in alterations {
+        let mut altered = result.clone();
+        alter(&mut altered);
+        let refused =
+            verify(&workspace, set, &serde_json::to_string(&altered).unwrap(), &["--threshold", "80"]).refused();
+        assert!(refused.contains("result-not-proven"), "{refused}");
+    }
     let component = plugin_file("wasm");
     let manifest = plugin_file("avs.toml");
     let service = squares.to_string();
@@ -163,7 +174,7 @@ async fn long_a_generated_client_gets_a_proof_that_the_genuine_verifier_and_task
     .concat();
     let as_json = [with_plugin.as_slice(), &["--json"][..]].concat();
     let report: Value = serde_json::from_str(&verify(&workspace, set, &file, &as_json).success()).unwrap();
-    assert_eq!(report["payloads_verified"], true);
+    assert_eq!(report["request"], request.to_string());
 
     let refused = verify(&workspace, set, &file, &["--threshold", "81"]).refused();
     assert!(refused.contains("result-below-threshold"), "{refused}");
@@ -187,6 +198,9 @@ async fn long_a_generated_client_gets_a_proof_that_the_genuine_verifier_and_task
     });
     refuses("result-payload-not-signed", &|result: &mut TaskResult| {
         result.certificates[0].payload = (result.index, U256::from(145)).abi_encode().into();
+    });
+    refuses("result-payload-not-signed", &|result: &mut TaskResult| {
+        result.request = U256::from(13).abi_encode().into()
     });
     refuses("result-block-unknown", &|result: &mut TaskResult| result.reference_block.hash = B256::ZERO);
     refuses("result-mismatch", &|result: &mut TaskResult| result.chain_id += 1);
