@@ -26,7 +26,8 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @dev A question below `count` has a hash until it is answered. Clearing the hash earns a refund, whereas a flag
-    /// would cost gas. Expired questions keep theirs, or nodes would report them as answered.
+    /// would cost gas. Expired questions keep theirs, or nodes would report them as answered. A failed callback's
+    /// record takes the hash's place, because a slot of its own would cost 110,020 gas under Amsterdam.
     /// @custom:storage-location erc7201:eigenshift.storage.AvsBase
     struct AvsStorage {
         uint32 count;
@@ -42,8 +43,10 @@ abstract contract AvsBase is Batches, NotesTables {
     event Certified(uint32 indexed index, uint32 createdBlock, bytes proof);
     /// @notice Precedes a batch's answers if `logsCertificates()`.
     event BatchCertified(uint32 referenceBlock, bytes32[] digests, bytes proof);
-    /// @notice The consumer reverted, ran out of gas, or has no code. The answer stands, and nobody calls again.
+    /// @notice The consumer reverted, ran out of gas, or has no code. The answer stands. See `redeliverCallback`.
     event CallbackFailed(uint32 indexed index, address indexed consumer);
+    /// @notice A callback that had failed has succeeded, and never runs again.
+    event CallbackRedelivered(uint32 indexed index, address indexed consumer);
 
     /// @notice There is no such question, or it has other values.
     error UnknownRequest(uint32 index);
@@ -55,7 +58,7 @@ abstract contract AvsBase is Batches, NotesTables {
     error ResponseWindowClosed(uint32 index, uint256 deadline);
     /// @notice Too little stake of one quorum has signed the response.
     error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
-    /// @notice `answer` was called during another answer.
+    /// @notice `answer` or `redeliverCallback` was called during one of them.
     error ReentrantAnswer();
     /// @notice Less than `needed` gas was left before the callback. Raise the transaction's gas limit.
     error InsufficientCallbackGas(uint256 needed);
@@ -65,14 +68,20 @@ abstract contract AvsBase is Batches, NotesTables {
     error AvsRequestTooLarge(uint256 length, uint32 cap);
     /// @notice This contract does not call back that address.
     error ForbiddenConsumer(address consumer);
+    /// @notice No callback with this question and response has failed under this schema, or it has succeeded since.
+    error NoFailedCallback(uint32 index);
+    /// @notice The consumer reverted, ran out of gas, or has no code. Its callback can still be delivered again.
+    error CallbackFailedAgain(uint32 index);
 
     /// @dev The location of `AvsStorage`. The transient slot with the same number is the reentrancy lock.
     bytes32 private constant AVS_SLOT = 0xa916474cbf5e65844b33b46400eeec599b94258e81fb7228e887c0ba6815ea00;
-    /// @dev Pays for the call itself, with cold access to an EIP-7702 delegate (2,700 gas), and for ending the answer
-    /// after a consumer has burnt its gas. The rest is a margin for repriced opcodes.
+    /// @dev Pays for the call itself, with cold access to an EIP-7702 delegate (2,700 gas), and for recording the
+    /// failure and ending the answer after a consumer has burnt its gas. The rest is a margin for repriced opcodes.
     uint256 private constant CALLBACK_OVERHEAD_GAS = 20_000;
     /// @dev The bytes of a question's hash that `avsSchemaHash` replaces. A second slot would cost 22,100 gas.
     bytes32 private constant AVS_SCHEMA_MASK = bytes32(uint256(type(uint32).max));
+    /// @dev The length of a failed callback's record. The 80 zero bits above it tell it from a question's hash.
+    uint256 private constant CALLBACK_RECORD_BITS = 176;
 
     /// @notice Knows the operators and checks their signatures.
     ICertificateChecker public immutable registry;
@@ -99,11 +108,30 @@ abstract contract AvsBase is Batches, NotesTables {
         emit Answered(index, response);
         if (logsCertificates()) emit Certified(index, question.createdBlock, proof);
         _onAnswer(question, response);
-        if (question.consumer != address(0)) _callConsumer(question, _callbackData(question, response));
+        if (question.consumer != address(0)) _deliverCallback(question, questionHash, response);
         _afterAnswer(question, startGas);
-        assembly ("memory-safe") {
-            tstore(AVS_SLOT, 0)
+        _releaseAnswerLock();
+    }
+
+    /// @notice Repeats a failed callback, and reverts unless it succeeds. Anybody may call it until the question's
+    /// deadline, and later only the consumer. The callback gets all remaining gas, and at least `callbackGas`.
+    /// @param question from the event `Asked`
+    /// @param response from the event `Answered`
+    function redeliverCallback(Question calldata question, bytes calldata response) external {
+        if (_takeAnswerLock()) revert ReentrantAnswer();
+        uint32 index = question.index;
+        bytes32 record = _callbackRecord(_withAvsSchema(_hashAvsQuestion(question)), response);
+        if (_avsStorage().unanswered[index] != record) revert NoFailedCallback(index);
+        // Otherwise anybody could hold a stale answer back, and deliver it when that pays.
+        // forge-lint: disable-next-line(block-timestamp)
+        if (block.timestamp > question.deadline && msg.sender != question.consumer) {
+            revert ResponseWindowClosed(index, question.deadline);
         }
+        delete _avsStorage().unanswered[index];
+        // The revert restores the record, and makes a gas estimate find what the callback needs.
+        if (!_callConsumer(question, _callbackData(question, response), gasleft())) revert CallbackFailedAgain(index);
+        emit CallbackRedelivered(index, question.consumer);
+        _releaseAnswerLock();
     }
 
     /// @notice Returns what operators sign. It covers the chain, this contract, the question, the schema and the
@@ -114,7 +142,13 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @notice Returns whether a question has an answer. It stays false for one that missed its deadline.
     function isAnswered(uint32 index) public view returns (bool) {
-        return index < count() && _avsStorage().unanswered[index] == 0;
+        return index < count() && !_isQuestionHash(_avsStorage().unanswered[index]);
+    }
+
+    /// @notice Returns whether a question's callback has failed, and has not been delivered since.
+    function hasFailedCallback(uint32 index) public view returns (bool) {
+        bytes32 stored = _avsStorage().unanswered[index];
+        return stored != 0 && !_isQuestionHash(stored);
     }
 
     /// @notice Returns the number of questions, which is also the index of the next one.
@@ -135,7 +169,7 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @return isCurrent false if the question is unanswered, and was asked under another schema
     function avsSchemaOf(uint32 index) external view returns (bytes32 hash, bool isCurrent) {
         bytes32 stored = _avsStorage().unanswered[index];
-        return (avsSchemaHash(), stored == 0 || stored == _withAvsSchema(stored));
+        return (avsSchemaHash(), !_isQuestionHash(stored) || stored == _withAvsSchema(stored));
     }
 
     /// @notice The share of each quorum's stake that must sign. The cluster's tasks must require at least as much.
@@ -209,6 +243,7 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @dev Returns the callback's calldata. The call comes from this contract, so never let the asker choose the
     /// selector, and use one that means nothing to tokens and other contracts that trust this one.
+    /// `redeliverCallback` calls it again, so use only the arguments, and state that belongs to this question.
     function _callbackData(Question calldata question, bytes calldata response)
         internal
         view
@@ -292,7 +327,7 @@ abstract contract AvsBase is Batches, NotesTables {
                 let arguments := add(data.offset, 4)
                 index := calldataload(add(arguments, calldataload(arguments)))
             }
-            if (selector != this.answer.selector || _avsStorage().unanswered[index] != 0) return;
+            if (selector != this.answer.selector || _isQuestionHash(_avsStorage().unanswered[index])) return;
         }
         revert AllCallsFailed();
     }
@@ -327,22 +362,39 @@ abstract contract AvsBase is Batches, NotesTables {
         }
     }
 
-    function _callConsumer(Question calldata question, bytes memory data) private {
+    function _deliverCallback(Question calldata question, bytes32 questionHash, bytes calldata response) private {
+        // Before the gas check, because its cost grows with the response.
+        bytes32 record = _callbackRecord(questionHash, response);
+        if (_callConsumer(question, _callbackData(question, response), question.callbackGas)) return;
+        // This answer has cleared the slot, so filling it again creates no state.
+        _avsStorage().unanswered[question.index] = record;
+        emit CallbackFailed(question.index, question.consumer);
+    }
+
+    function _callConsumer(Question calldata question, bytes memory data, uint256 gasLimit)
+        private
+        returns (bool delivered)
+    {
         address consumer = question.consumer;
-        uint256 callbackGas = question.callbackGas;
         bool hasCode = consumer.code.length != 0;
         // A call forwards at most 63/64 of the remaining gas (EIP-150). The check also applies to a consumer without
         // code, which could get some between the estimate and the transaction.
-        uint256 needed = callbackGas * 64 / 63 + CALLBACK_OVERHEAD_GAS;
+        uint256 needed = uint256(question.callbackGas) * 64 / 63 + CALLBACK_OVERHEAD_GAS;
         if (gasleft() < needed) revert InsufficientCallbackGas(needed);
-        bool delivered;
         if (hasCode) {
             // Solidity's `call` would copy the return data, whose size the consumer chooses.
             assembly ("memory-safe") {
-                delivered := call(callbackGas, consumer, 0, add(data, 32), mload(data), 0, 0)
+                delivered := call(gasLimit, consumer, 0, add(data, 32), mload(data), 0, 0)
             }
         }
-        if (!delivered) emit CallbackFailed(question.index, consumer);
+    }
+
+    function _callbackRecord(bytes32 questionHash, bytes calldata response) private pure returns (bytes32) {
+        return keccak256(abi.encode(questionHash, keccak256(response))) >> (256 - CALLBACK_RECORD_BITS);
+    }
+
+    function _isQuestionHash(bytes32 stored) private pure returns (bool) {
+        return stored >> CALLBACK_RECORD_BITS != 0;
     }
 
     function _withAvsSchema(bytes32 questionHash) private view returns (bytes32) {
@@ -368,6 +420,12 @@ abstract contract AvsBase is Batches, NotesTables {
         assembly ("memory-safe") {
             wasLocked := tload(AVS_SLOT)
             tstore(AVS_SLOT, 1)
+        }
+    }
+
+    function _releaseAnswerLock() private {
+        assembly ("memory-safe") {
+            tstore(AVS_SLOT, 0)
         }
     }
 

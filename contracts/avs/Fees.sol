@@ -355,6 +355,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         FeeSettlement memory settlement = _feeLimits(agreed, termsId, question.callbackGas, question.request.length);
         settlement.change = amount;
         settlement.measuredUntil = startGas;
+        if (question.consumer != address(0) && hasFailedCallback(index)) _meterRefilledSlot(clearingGas);
         emit Refunded(index, msg.sender, _settleFee(settlement, payer, _meterAnswer(clearingGas)));
     }
 
@@ -372,6 +373,8 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     }
 
     function _requireSettlementGas(Question calldata question) internal view {
+        // The answer has settled the fee.
+        if (msg.sig == this.redeliverCallback.selector) return;
         uint256 needed = uint256(question.callbackGas) * 64 / 63 + SETTLEMENT_GAS + 4 * msg.data.length;
         if (gasleft() < needed) revert InsufficientCallbackGas(needed);
     }

@@ -103,6 +103,13 @@ abstract contract ReceiptMeter {
         }
     }
 
+    /// @dev Precedes `_meterAnswer` if the answer has filled one of its two slots again, which forfeits that refund.
+    function _meterRefilledSlot(uint256 clearingGas) internal {
+        unchecked {
+            _totals -= uint256(clearingGas > AMSTERDAM_WRITE_GAS ? 11_616 : 4800) << 128;
+        }
+    }
+
     /// @dev Adds measured gas, and returns by how much the receipt has grown since the last call.
     /// @param measuredGas may have wrapped around: from Amsterdam on, undoing an earlier write returns gas
     function _meterGas(uint256 measuredGas) internal returns (uint256 growth) {

@@ -417,6 +417,15 @@ contract RefundGasTest is FeesKit {
         _assertCovers(_answerCall(_ask(CONSUMER, 1 ether, 300_000)), 1);
     }
 
+    function test_aFailedCallbackAloneAndInABatch() public {
+        _assertCovers(_answerCall(_ask(PAYER, 1 ether, 300_000)), 1);
+        for (uint256 i = 0; i < 16; i++) {
+            _ask(PAYER, 1 ether, 50_000);
+        }
+        _assertCovers(_batchCall(1, new bytes[](16)), 16);
+        vm.assertTrue(avs.hasFailedCallback(0) && avs.hasFailedCallback(16));
+    }
+
     function test_aContractThatHasACredit() public {
         this.transact(address(avs), _answerCall(_ask(CONSUMER, 1 ether, 0)));
         _assertCovers(_answerCall(_ask(CONSUMER, 1 ether, 0)), 1);

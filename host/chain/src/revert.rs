@@ -102,6 +102,7 @@ const OWN_ERRORS: &str = "
     UnknownFeed(bytes32) UnknownNonSigner(bytes32) UnknownRequest(uint32) UnknownSource(bytes32) UnknownTask(uint32)
     AvsRequestTooLarge(uint256,uint32) CheckpointOutOfRange(uint64,uint32) StepNotDue()
     CallbackGasTooHigh(uint32,uint32) ForbiddenConsumer(address) InsufficientCallbackGas(uint256) ReentrantAnswer()
+    CallbackFailedAgain(uint32) NoFailedCallback(uint32)
     WeightTooLarge(uint256) WrongTask(uint32,uint32) WrongTaskIndex(uint32,uint32) ZeroOwner() ZeroPubkey() ZeroRegistry()";
 
 /// A function that explains revert data, or returns `None` if it does not recognise the data.

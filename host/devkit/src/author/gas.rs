@@ -81,7 +81,7 @@ impl GasLimits {
         let callback = profile.callback.unwrap_or(0);
         let rest = profile.total.saturating_sub(callback);
         let checks = [
-            ("the callback", callback, "`callbackGas`", self.callback, "a failed callback is never repeated"),
+            ("the callback", callback, "`callbackGas`", self.callback, "nodes do not repeat a failed callback"),
             ("the answer", rest, "`answer-gas`", self.answer, "operators pay for the excess"),
         ];
         let mut warnings = Vec::new();
