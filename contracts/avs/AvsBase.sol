@@ -173,9 +173,9 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @notice The share of each quorum's stake that must sign. The cluster's tasks must require at least as much.
-    /// @dev New contracts should return 67. With 66, two of three equal operators can answer.
+    /// @dev Below 67, less than a third of the stake can certify two answers by signing both.
     function thresholdPercentage() public view virtual returns (uint8) {
-        return 66;
+        return 67;
     }
 
     /// @notice The quorums that must sign: one byte each, in ascending order. The cluster's tasks must use the same.

@@ -70,7 +70,7 @@ contract AvsBaseTest is AvsTest {
         vm.assertEq(_ask(), 1);
         vm.expectEmit();
         emit AvsBase.Answered(1, "a");
-        answer(avs, 1, "a", 66);
+        answer(avs, 1, "a", 67);
         vm.assertTrue(avs.isAnswered(1) && !avs.isAnswered(0) && !avs.isAnswered(2));
         vm.expectPartialRevert(AvsBase.AlreadyAnswered.selector);
         answer(avs, 1, "b", 100);
@@ -79,9 +79,9 @@ contract AvsBaseTest is AvsTest {
     function test_theThresholdHoldsAloneAndInABatch() public {
         _ask();
         vm.expectPartialRevert(AvsBase.ThresholdNotMet.selector);
-        answer(avs, 0, "", 65);
+        answer(avs, 0, "", 66);
         vm.expectPartialRevert(Batches.AllCallsFailed.selector);
-        answerBatch(avs, 0, new bytes[](1), hex"00", 65);
+        answerBatch(avs, 0, new bytes[](1), hex"00", 66);
     }
 
     function test_aBatchOfAnsweredQuestionsRevertsBeforeItsSignatureCheck() public {

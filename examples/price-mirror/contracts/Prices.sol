@@ -32,10 +32,6 @@ contract Prices is AvsBase {
         return Schema.selector ^ keccak256("(feed) -> (price, time)");
     }
 
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     /// @dev The mirror takes a price for stale after the deadline, so leave time for this chain's finality.
     function responseWindow() public pure override returns (uint64) {
         return 1 hours;

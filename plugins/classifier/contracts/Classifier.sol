@@ -50,11 +50,6 @@ contract Classifier is AvsBase {
         return Schema.selector ^ keccak256("(text, labels) -> (label)");
     }
 
-    /// @dev More than two thirds of the stake, like a cluster's default threshold.
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         string memory label = abi.decode(response, (Response)).label;
         if (bytes(label).length == 0) return;

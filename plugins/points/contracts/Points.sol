@@ -99,11 +99,6 @@ contract Points is AvsBase, SharedState, Owned {
         return STEP_SCHEMA_HASH;
     }
 
-    /// @dev More than two thirds of the stake, like a cluster's default threshold.
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     function _setTiming(uint64 interval, uint64 window) internal {
         if (window == 0) revert InvalidWindow();
         _interval = interval;

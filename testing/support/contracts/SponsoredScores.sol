@@ -44,10 +44,6 @@ contract SponsoredScores is Fees, SharedState {
         return STEP_SCHEMA_HASH;
     }
 
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         _endStep(question.request, response);
     }

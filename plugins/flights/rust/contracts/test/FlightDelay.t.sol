@@ -11,13 +11,13 @@ contract FlightDelayTest is AvsTest {
 
     function test_anExpensiveInsurerGetsTheWorstDelay() public {
         Insurer insurer = new Insurer(address(avs), 40);
-        answer(avs, _claim(address(insurer)), _verdict(), 66);
+        answer(avs, _claim(address(insurer)), _verdict(), 67);
         cheats.assertEq(insurer.payout(0, 39), 136);
     }
 
     function test_anInsurerBeyondTheCapDoesNotBlockTheVerdict() public {
         Insurer insurer = new Insurer(address(avs), 50);
-        answer(avs, _claim(address(insurer)), _verdict(), 66);
+        answer(avs, _claim(address(insurer)), _verdict(), 67);
         cheats.assertEq(insurer.payout(0, 0), 0);
         cheats.assertEq(avs.worstMinutes(0), 135);
     }

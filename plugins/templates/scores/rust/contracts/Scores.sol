@@ -70,11 +70,6 @@ contract Scores is AvsBase, SharedState {
         return STEP_SCHEMA_HASH;
     }
 
-    /// @dev More than two thirds of the stake, like a cluster's default threshold.
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         _endStep(question.request, response);
     }

@@ -31,11 +31,6 @@ contract Squares is AvsBase {
         return Schema.selector ^ keccak256("(number) -> (square)");
     }
 
-    /// @dev More than two thirds of the stake, like a cluster's default threshold.
-    function thresholdPercentage() public pure override returns (uint8) {
-        return 67;
-    }
-
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         answers[question.index] = abi.decode(response, (Response)).square;
     }
