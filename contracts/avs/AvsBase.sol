@@ -8,7 +8,8 @@ import {NotesTables} from "./NotesTables.sol";
 
 /// @title Asks an AVS's operators, and accepts one certified answer to each question
 /// @notice Declare a request struct and a response struct, name both in `event Schema(Request, Response)`, call `_ask`,
-/// and implement `_onAnswer`. Operators pay for every answer, so charge for questions, or restrict who may ask.
+/// and implement `avsSchemaHash` and `_onAnswer`. Operators pay for every answer, so charge for questions, or restrict
+/// who may ask.
 /// @dev A proxy needs no initializer: the checker is immutable, and storage is namespaced. Needs transient storage
 /// (EIP-1153). Like `Batches`, it must not be combined with ERC-2771 forwarders.
 abstract contract AvsBase is Batches, NotesTables {
@@ -157,12 +158,10 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @notice Identifies the types and field names of request and response. Only a plugin that was built for them can
-    /// answer. Zero, the default, accepts any plugin.
-    /// @dev Override it as `pure`, and return `Schema.selector ^ keccak256("(number) -> (square)")` with your fields'
+    /// answer.
+    /// @dev Implement it as `pure`, and return `Schema.selector ^ keccak256("(number) -> (square)")` with your fields'
     /// names. `eigenshift plugin build` checks them, and prints the right line.
-    function avsSchemaHash() public view virtual returns (bytes32) {
-        return 0;
-    }
+    function avsSchemaHash() public view virtual returns (bytes32);
 
     /// @notice Nodes call this before they work on a question.
     /// @return hash `avsSchemaHash()`

@@ -20,7 +20,7 @@ abstract contract CountsBatches is Batches {
     }
 }
 
-/// @dev Has exactly the overrides that release 0.5 required. Each further hook that `AvsBase` overrides breaks it.
+/// @dev Has only the overrides that it needs. Each further hook that `AvsBase` overrides breaks it.
 contract CountingService is CountsBatches, AvsBase {
     constructor(TestChecker checker) AvsBase(checker) {}
 
@@ -36,6 +36,10 @@ contract CountingService is CountsBatches, AvsBase {
         bytes[] calldata calls
     ) public override(Batches, CountsBatches) {
         super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
+    }
+
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return 0;
     }
 
     function _onAnswer(Question calldata, bytes calldata) internal override {}

@@ -30,6 +30,10 @@ contract PaidService is Fees, Multicall {
         return _askSponsored("request");
     }
 
+    function avsSchemaHash() public view virtual override returns (bytes32) {
+        return 0;
+    }
+
     function _onAnswer(Question calldata, bytes calldata response) internal virtual override {
         if (keccak256(response) == keccak256("refuse")) revert Refused();
     }

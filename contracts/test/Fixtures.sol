@@ -49,6 +49,10 @@ contract Service is AvsBase {
         }
     }
 
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return 0;
+    }
+
     function _onAnswer(Question calldata, bytes calldata response) internal override {
         if (keccak256(response) == keccak256("refuse")) revert Refused();
         if (keccak256(response) == keccak256("deep")) this.descend(5, 100);

@@ -12,6 +12,10 @@ contract SizedService is AvsBase {
         return _ask(new bytes(length));
     }
 
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return 0;
+    }
+
     function _onAnswer(Question calldata, bytes calldata) internal override {}
 }
 

@@ -64,6 +64,10 @@ contract SponsoredStateService is Fees, SharedState {
         _resetState(firstBlock);
     }
 
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return STEP_SCHEMA_HASH;
+    }
+
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         _endStep(question.request, response);
     }

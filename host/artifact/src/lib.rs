@@ -129,7 +129,7 @@ impl Artifact {
         Schema::of(&self.abi).filter(|_| self.has_base())
     }
 
-    /// What the contract's `avsSchemaHash` returns, if it overrides that function. The base declares it as `view`.
+    /// What the contract's `avsSchemaHash` returns, unless that is zero. A function that returns zero must be `view`.
     pub fn schema_hash(&self) -> Option<B256> {
         let schema = self.schema()?;
         let is_pure = self.abi.function("avsSchemaHash")?.first()?.state_mutability == StateMutability::Pure;
@@ -157,7 +157,7 @@ impl Artifact {
         }
         if let Some(schema) = self.schema().filter(|_| self.schema_hash().is_none()) {
             warnings.push(format!(
-                "{path} accepts answers from a plugin for other structs: before you deploy it, add `function avsSchemaHash() public \
+                "{path} accepts answers from a plugin for other structs: before you deploy it, write `function avsSchemaHash() public \
                  pure override returns (bytes32) {{ return Schema.selector ^ keccak256(\"{}\"); }}`",
                 schema.names()
             ));

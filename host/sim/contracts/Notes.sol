@@ -42,6 +42,11 @@ contract Notes is AvsBase, SharedState {
         return WINDOW;
     }
 
+    /// @dev The simulator's logic is native, and has no schema.
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return 0;
+    }
+
     function thresholdPercentage() public pure override returns (uint8) {
         return 60;
     }

@@ -15,6 +15,11 @@ contract PaidEcho is Fees {
         _ask(request, consumer, callbackGas);
     }
 
+    /// @dev Requests and responses are arbitrary bytes.
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return 0;
+    }
+
     function _payment(Question memory) internal override returns (address, uint256) {
         return (_payer, msg.value);
     }

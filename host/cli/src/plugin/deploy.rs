@@ -25,7 +25,7 @@ use super::members::Members;
 use super::preview::{Preview, warn_of_left_behind};
 use super::release::{PublisherArgs, ShadowArgs, open_key};
 use super::rollout::{self, WaitArgs};
-use super::schema::{Former, SchemaArgs};
+use super::schema::{self, Former};
 use super::verdict::Target;
 use crate::client::{AvsArgs, NodeClient};
 use crate::keys::PasswordArgs;
@@ -51,8 +51,6 @@ pub struct DeployArgs {
     #[command(flatten)]
     shadow: ShadowArgs,
     #[command(flatten)]
-    schema: SchemaArgs,
-    #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
     waiting: WaitArgs,
@@ -65,8 +63,6 @@ pub struct RollbackArgs {
     /// The digest of the previous version, as `eigenshift plugin list` shows it. [default: the version before the active one]
     #[arg(value_parser = B256::from_text)]
     digest: Option<B256>,
-    #[command(flatten)]
-    schema: SchemaArgs,
     #[command(flatten)]
     publisher: PublisherArgs,
     #[command(flatten)]
@@ -102,7 +98,7 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     };
     let Some(Deployment { release, node, avs, status }) = deployment else { return Ok(()) };
     let Publication { sequence, shadow, signature } = &release.publication;
-    args.schema.check(&release.bundle, *sequence, async { Vec::from_iter(Former::of_status(&status.bundles)) }).await?;
+    schema::check(&release.bundle, *sequence, async { Vec::from_iter(Former::of_status(&status.bundles)) }).await?;
     let mut path = format!("/v1/avs/{avs}/bundles?sequence={sequence}&signature={signature}");
     if let Some(Shadow { tasks, differences }) = shadow {
         path += &format!("&shadow_tasks={tasks}&shadow_differences={differences}");
@@ -186,11 +182,8 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
     let digest = digest.ok_or(CliError::NoPreviousVersion)?;
     check_one_key_is_enough(&status)?;
-    // The active version may be the one with the wrong structs.
-    if !args.schema.accept_schema_change {
-        let directory = node.config.node.data_dir.join("avs").join(avs.as_str());
-        check_former_structs(&directory, digest, &status.bundles).await?;
-    }
+    let directory = node.config.node.data_dir.join("avs").join(avs.as_str());
+    check_former_structs(&directory, digest, &status.bundles).await?;
     let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &status.service)?;
     let sequence = status.bundles.activations;
     let signature = wallet.sign_hash(activation_hash(&status.service, digest, sequence))?;
@@ -213,7 +206,7 @@ async fn check_former_structs(directory: &Path, digest: B256, bundles: &BundlesS
         }
         return Ok(());
     };
-    SchemaArgs::default().check(&bundle, bundles.activations, async { Vec::from_iter(active) }).await
+    schema::check(&bundle, bundles.activations, async { Vec::from_iter(active) }).await
 }
 
 pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {

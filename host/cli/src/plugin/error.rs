@@ -36,13 +36,10 @@ pub(crate) enum PluginError {
     Changed { digest: B256, path: PathBuf },
     /// The version was built for other structs than the one that it replaces, and its contract states no `avsSchemaHash`.
     #[error(
-        "the structs have changed from {old} to {new}, so the deployed contract would store wrong answers: restore them, or upgrade the \
-         contract as in docs/teams/contracts.md, \"Change the structs\", and pass --accept-schema-change"
+        "the structs have changed from {old} to {new}, so the deployed contract would store wrong answers: restore them, or give the \
+         contract an `avsSchemaHash`, and upgrade it as in docs/teams/contracts.md, \"Change the structs\""
     )]
     SchemaChanged { old: String, new: String },
-    /// After a change of the structs, the former version would put wrong answers on chain.
-    #[error("the structs have changed, so the former version must not come back: set `rollback = false` in avs.toml")]
-    SchemaRollback,
     /// The cluster would refuse the shadow test.
     #[error("--shadow must be 1 to {max}, and --differences at most as many")]
     Shadow { max: u32 },
@@ -82,7 +79,6 @@ impl PluginError {
             Self::MissingSignatures => "release-undersigned",
             Self::Changed { .. } => "release-plugin-changed",
             Self::SchemaChanged { .. } => "schema-changed",
-            Self::SchemaRollback => "schema-rollback",
             Self::Shadow { .. } => "shadow-invalid",
             Self::Future { .. } => "release-future",
             Self::SequenceUnknown { .. } => "sequence-unknown",

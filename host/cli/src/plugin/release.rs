@@ -21,7 +21,7 @@ use tokio::task::block_in_place;
 use super::PluginError;
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::{Members, Replies, View};
-use super::schema::{Former, SchemaArgs};
+use super::schema::{self, Former};
 use crate::keys::PasswordArgs;
 use crate::{CliError, join, logs};
 
@@ -65,8 +65,6 @@ pub struct ReleaseArgs {
     unsigned: bool,
     #[command(flatten)]
     shadow: ShadowArgs,
-    #[command(flatten)]
-    schema: SchemaArgs,
     /// The file to write. An earlier release in it is replaced.
     #[arg(long, value_name = "FILE", default_value = RELEASE_FILE)]
     out: PathBuf,
@@ -133,7 +131,7 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let Destination { service, sequence, publishers, deployment, active, permitted } = destination(args).await?;
     let earlier = Source::File(args.out.clone());
     let former = Former::or_release(active, &earlier, &service, &args.registry);
-    args.schema.check(&bundle, sequence, former).await?;
+    schema::check(&bundle, sequence, former).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
     print_needs(&manifest, &permitted, &deployment);
     let wallet = args.publisher_key.as_deref().map(|key| open_key(key, &args.password, &service)).transpose()?;

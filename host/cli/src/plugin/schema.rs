@@ -1,10 +1,8 @@
 //! Stops a version that was built for other structs than the one that it replaces.
 //!
-//! A contract without an `avsSchemaHash` cannot notice that: it would misread the answers, and keep them.
+//! A contract whose `avsSchemaHash` is zero cannot notice that: it would misread the answers, and keep them.
 
-use clap::Args;
 use eigenshift_engine::status::BundlesStatus;
-use eigenshift_plugin::Manifest;
 use eigenshift_plugin::base::{EmbeddedSchema, QUESTION_FIELDS, split_hash};
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_release::Source;
@@ -16,13 +14,6 @@ use super::artifact::RegistryArgs;
 use super::members::Replies;
 use super::text::excerpt;
 use crate::logs;
-
-#[derive(Args, Debug, Default)]
-pub(super) struct SchemaArgs {
-    /// Confirm that the deployed contract has this version's structs, and that no question with the former ones is open.
-    #[arg(long)]
-    pub(super) accept_schema_change: bool,
-}
 
 /// The schema of a version that is being replaced.
 pub(super) struct Former {
@@ -73,38 +64,28 @@ impl Former {
     }
 }
 
-impl SchemaArgs {
-    /// Compares `bundle`, which is for the activation `sequence`, with the versions that `former` finds.
-    pub(super) async fn check(
-        &self,
-        bundle: &Bundle,
-        sequence: u64,
-        former: impl Future<Output = Vec<Former>>,
-    ) -> Result<(), PluginError> {
-        let Some(new) = embedded(bundle) else { return Ok(()) };
-        let former = former.await;
-        let hash = split_hash(&new.described).1;
-        let changed = former.iter().find(|former| !former.has_structs_of(&new));
-        if let Some(old) = changed.filter(|_| hash.is_zero()) {
-            if !self.accept_schema_change {
-                let described = old.described.replace(&format!("{QUESTION_FIELDS}, "), "");
-                return Err(PluginError::SchemaChanged {
-                    old: excerpt(old.fields.as_ref().unwrap_or(&described)),
-                    new: new.fields,
-                });
-            }
-            if Manifest::parse(bundle.manifest()).is_ok_and(|manifest| manifest.rollback) {
-                return Err(PluginError::SchemaRollback);
-            }
-        } else if changed.is_some() || former.iter().any(|former| former.hash.is_some_and(|former| former != hash)) {
-            logs::warn(
-                "this version has another schema hash: it answers nothing until the deployed contract states the same one",
-            );
-        } else if former.is_empty() && hash.is_zero() && sequence > 0 {
-            logs::warn(
-                "the active version's structs are not known here: make sure that this version has the same, or pass --for",
-            );
-        }
-        Ok(())
+/// Compares `bundle`, which is for the activation `sequence`, with the versions that `former` finds.
+pub(super) async fn check(
+    bundle: &Bundle,
+    sequence: u64,
+    former: impl Future<Output = Vec<Former>>,
+) -> Result<(), PluginError> {
+    let Some(new) = embedded(bundle) else { return Ok(()) };
+    let former = former.await;
+    let hash = split_hash(&new.described).1;
+    let changed = former.iter().find(|former| !former.has_structs_of(&new));
+    if let Some(old) = changed.filter(|_| hash.is_zero()) {
+        let described = old.described.replace(&format!("{QUESTION_FIELDS}, "), "");
+        let old = excerpt(old.fields.as_ref().unwrap_or(&described));
+        return Err(PluginError::SchemaChanged { old, new: new.fields });
+    } else if changed.is_some() || former.iter().any(|former| former.hash.is_some_and(|former| former != hash)) {
+        logs::warn(
+            "this version has another schema hash: it answers nothing until the deployed contract states the same one",
+        );
+    } else if former.is_empty() && hash.is_zero() && sequence > 0 {
+        logs::warn(
+            "the active version's structs are not known here: make sure that this version has the same, or pass --for",
+        );
     }
+    Ok(())
 }

@@ -13,7 +13,7 @@ use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::Members;
 use super::preview::Preview;
 use super::rollout::{self, WaitArgs};
-use super::schema::{Former, SchemaArgs};
+use super::schema::{self, Former};
 use crate::{CliError, join};
 
 #[derive(Args, Debug)]
@@ -30,8 +30,6 @@ pub struct PushArgs {
     descriptor: Option<String>,
     #[command(flatten)]
     waiting: WaitArgs,
-    #[command(flatten)]
-    schema: SchemaArgs,
 }
 
 #[derive(Args, Debug)]
@@ -74,7 +72,7 @@ pub(super) async fn push(args: &PushArgs) -> Result<(), CliError> {
         };
         Former::or_release(active, &args.reference, &release.service, &args.registry).await
     };
-    args.schema.check(&release.bundle, release.publication.sequence, former).await?;
+    schema::check(&release.bundle, release.publication.sequence, former).await?;
     let pinned = args.registry.client(&args.reference)?.push(&release, &args.reference).await?;
     println!("{pinned}");
     match members {

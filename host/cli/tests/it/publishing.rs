@@ -473,12 +473,11 @@ fn a_rollback_to_other_structs_is_refused() {
     team.serve(&active);
     team.fails(rollback, "schema-changed");
     assert!(team.admin_requests().is_empty());
-    team.run(&format!("{rollback} --accept-schema-change")).success();
 
     active["bundles"]["schema_fields"] = json!(FORMER);
     team.serve(&active);
     team.run(rollback).success();
-    assert_eq!(team.admin_requests().len(), 2);
+    assert_eq!(team.admin_requests().len(), 1);
 }
 
 /// The custom section that a build appends to a component.
@@ -491,7 +490,7 @@ fn schema_section(fields: &str, described: &str) -> Vec<u8> {
 }
 
 #[test]
-fn changed_structs_are_refused_until_the_team_confirms_them_and_forbids_a_rollback() {
+fn changed_structs_are_refused_unless_the_contract_states_its_hash() {
     const OLD: &str = "(uint8 home, uint8 away) -> (string winner)";
     const SWAPPED: &str = "(uint8 away, uint8 home) -> (string winner)";
     let team = Team::new();
@@ -519,12 +518,11 @@ fn changed_structs_are_refused_until_the_team_confirms_them_and_forbids_a_rollba
         "plugin release --id price-oracle --chain-id 8453 --service-manager {MANAGER} --sequence 3 --publisher-key key"
     );
     team.fails(&offline, "schema-changed");
-    team.fails(&format!("{RELEASE} --accept-schema-change"), "schema-rollback");
-    team.write("avs.toml", [b"rollback = false\n".to_vec(), team.read("avs.toml")].concat());
-    team.release("--accept-schema-change");
+    // Without members and an earlier release, nothing reveals the active structs until the push.
+    std::fs::remove_file(team.path("release.wasm")).unwrap();
+    team.run(&offline).success();
     team.fails(&push, "schema-changed");
     team.fails(&format!("{push}-2 --for avs.join.toml"), "schema-changed");
-    team.run(&format!("{push} --accept-schema-change")).success();
 
     // A contract that states its hash protects itself.
     build(SWAPPED, &format!("{described} // {CLUSTER}"));

@@ -46,6 +46,11 @@ contract FlightDelay is AvsBase {
         return _ask(abi.encode(Claim(insurer, policy, legs)), insurer, CALLBACK_GAS);
     }
 
+    /// @dev Zero accepts a plugin for any structs. In a contract of your own, return the hash that `plugin build` prints.
+    function avsSchemaHash() public view virtual override returns (bytes32) {
+        return 0;
+    }
+
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         uint256 legs = abi.decode(question.request, (Claim)).legs.length;
         uint32[] memory delays = abi.decode(response, (Verdict)).delays;
