@@ -47,6 +47,8 @@ abstract contract AvsMirror {
     error InvalidAnswerCount(uint256 count);
     /// @notice Every answer of the call has been delivered. `index` is the first one's.
     error AlreadyDelivered(uint32 index);
+    /// @notice Every undelivered answer of the call is past its question's deadline.
+    error AnswersExpired();
     /// @notice This mirror only takes questions from `firstIndex` on.
     error BeforeFirstIndex(uint32 index, uint32 firstIndex);
     /// @notice The batch does not list this answer: it is altered, or belongs to another batch, contract or schema.
@@ -100,7 +102,8 @@ abstract contract AvsMirror {
         _deploymentBlock = block.number;
     }
 
-    /// @notice Checks a certificate, and runs the hook for each answer that is not delivered yet. Anybody may call it.
+    /// @notice Checks a certificate, and runs the hook for each answer that is neither delivered nor expired. Anybody may
+    /// call it.
     /// @param answers one answer with a proof of its own, or any answers of one batch
     /// @param batchBlock the `referenceBlock` of the event `BatchCertified`; ignored without digests
     /// @param digests all digests of that event, or none for an answer with its own proof
@@ -114,7 +117,8 @@ abstract contract AvsMirror {
         _requireUndelivered(answers);
         _requireThreshold(_signedDigest(answers, batchBlock, digests), proof);
         for (uint256 i = 0; i < answers.length; i++) {
-            if (!isDelivered(answers[i].question.index)) _tryHook(answers[i]);
+            AvsBase.Question calldata question = answers[i].question;
+            if (!isDelivered(question.index) && !_isPastDeadline(question)) _tryHook(answers[i]);
         }
         _isDelivering = false;
     }
@@ -147,19 +151,29 @@ abstract contract AvsMirror {
         return 1_000_000;
     }
 
-    /// @dev Handles a certified answer. Answers arrive in any order and at any time, also after `question.deadline`.
+    /// @dev Handles a certified answer. Answers arrive in any order, until `question.deadline` by this chain's clock.
     /// `msg.sender` is this contract. A revert leaves the answer undelivered, and does not affect the others.
     function _onDelivered(AvsBase.Question calldata question, bytes calldata response) internal virtual;
 
     /// @dev Runs before the signature check, so that the slower of two relays pays for little more than calldata.
     function _requireUndelivered(Answer[] calldata answers) private view {
         bool isAnyNew = false;
+        bool isAnyTimely = false;
         for (uint256 i = 0; i < answers.length; i++) {
             uint32 index = answers[i].question.index;
             if (index < _firstIndex) revert BeforeFirstIndex(index, _firstIndex);
-            isAnyNew = isAnyNew || !isDelivered(index);
+            if (isAnyTimely || isDelivered(index)) continue;
+            isAnyNew = true;
+            isAnyTimely = !_isPastDeadline(answers[i].question);
         }
         if (!isAnyNew) revert AlreadyDelivered(answers[0].question.index);
+        if (!isAnyTimely) revert AnswersExpired();
+    }
+
+    /// @dev A certificate outlives its deadline, also if the home contract never accepted it.
+    function _isPastDeadline(AvsBase.Question calldata question) private view returns (bool) {
+        // forge-lint: disable-next-line(block-timestamp)
+        return block.timestamp > question.deadline;
     }
 
     /// @dev What `AvsBase.digest` or `Batches.batchDigest` returns at home. A batch must list every answer.

@@ -91,6 +91,29 @@ contract AvsMirrorTest is AvsTest {
         _assertRuns(1, 1, 1);
     }
 
+    function test_anAnswerCountsUntilItsDeadlineAlsoAfterANewerOne() public {
+        AvsMirror.Answer[] memory late = _answers(hex"0102");
+        vm.warp(late[0].question.deadline);
+        mirror.deliver(_answers(hex"02"), BATCH_BLOCK, digests, batchProof);
+        mirror.deliver(_answers(hex"00"), BATCH_BLOCK, digests, batchProof);
+        vm.warp(late[0].question.deadline + 1);
+        vm.expectPartialRevert(AvsMirror.AnswersExpired.selector);
+        mirror.deliver(late, BATCH_BLOCK, digests, batchProof);
+        _assertRuns(1, 0, 1);
+    }
+
+    function test_anExpiredAnswerDoesNotBlockTheRestOfItsBatch() public {
+        AvsMirror.Answer[] memory answers = _answers(hex"000102");
+        answers[1].question.deadline++;
+        digests[1] = avs.digest(answers[1].question, answers[1].response);
+        batchProof = certify(avs.batchDigest(BATCH_BLOCK, digests), DEPLOYMENT_BLOCK, 67);
+        vm.warp(answers[1].question.deadline);
+        mirror.deliver(answers, BATCH_BLOCK, digests, batchProof);
+        _assertRuns(0, 1, 0);
+        vm.expectPartialRevert(AvsMirror.AnswersExpired.selector);
+        mirror.deliver(answers, BATCH_BLOCK, digests, batchProof);
+    }
+
     function test_eachIndexRecordsItsOwnAnswer(uint32 index, uint32 other) public {
         AvsMirror.Answer[] memory answers = _answers(hex"00");
         answers[0].question.index = index;

@@ -23,22 +23,16 @@ contract PriceMirror is AvsMirror {
     /// @notice Reverts if the price is stale. `time` is when it was asked for, in unix seconds.
     function latest(bytes32 feed) external view returns (int256 price, uint64 time) {
         Quote storage quote = _quotes[feed];
-        _requireFresh(feed, quote.deadline);
+        // forge-lint: disable-next-line(block-timestamp)
+        if (block.timestamp > quote.deadline) revert StalePrice(feed, quote.deadline);
         return (quote.price, quote.time);
     }
 
     function _onDelivered(AvsBase.Question calldata question, bytes calldata response) internal override {
         bytes32 feed = abi.decode(question.request, (Prices.Request)).feed;
-        // A certificate outlives its deadline, also if the home contract never accepted it.
-        _requireFresh(feed, question.deadline);
         // Answers arrive in any order.
         if (question.index < _quotes[feed].index) return;
         Prices.Response memory answer = abi.decode(response, (Prices.Response));
         _quotes[feed] = Quote(answer.price, answer.time, question.deadline, question.index);
-    }
-
-    function _requireFresh(bytes32 feed, uint64 deadline) private view {
-        // forge-lint: disable-next-line(block-timestamp)
-        if (block.timestamp > deadline) revert StalePrice(feed, deadline);
     }
 }

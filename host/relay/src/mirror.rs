@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, SolEvent, SolType};
+use alloy_sol_types::{SolCall, SolError, SolEvent, SolType};
 use async_trait::async_trait;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::networks::Network;
@@ -56,6 +56,7 @@ mod abi {
         }
         struct OperatorSet { address avs; uint32 id; }
 
+        error AnswersExpired();
         event DeliveryFailed(uint32 indexed index);
         function deliver(Answer[] answers, uint32 batchBlock, bytes32[] digests, bytes proof);
         function deliveredHash(uint32 index) returns (bytes32);
@@ -99,12 +100,21 @@ enum Refusal {
     NoCertificate,
     #[error("it is too large for a transaction: {0} bytes with its proof")]
     TooLarge(usize),
+    /// Holds for every answer of the call, whatever its proof. Only the mirror decides, because not all mirrors check.
+    #[error("its question's deadline has passed")]
+    Expired,
     #[error("the mirror refuses it: {}", explain(.0))]
     Reverted(Bytes),
     #[error(transparent)]
     Halted(Error),
     #[error("{0}; the relay cannot rebuild its witnesses: {1}")]
     NoWitnesses(Box<Refusal>, Box<Error>),
+}
+
+impl Refusal {
+    fn of_revert(data: Bytes) -> Self {
+        if data.starts_with(&abi::AnswersExpired::SELECTOR) { Self::Expired } else { Self::Reverted(data) }
+    }
 }
 
 /// The calldata of a delivery that the mirror accepts.
@@ -308,8 +318,10 @@ impl Mirror {
         while let Some(first) = group.first().copied() {
             match self.simulate(first, &group).await? {
                 Ok(data) => return Ok(Some(TransactionRequest::call(self.address, data))),
-                Err(refusal) if group.len() == 1 => {
-                    self.judge(first.index, Outcome::Refused(refusal.to_string()));
+                Err(refusal) if group.len() == 1 || matches!(refusal, Refusal::Expired) => {
+                    for answer in &group {
+                        self.judge(answer.index, Outcome::Refused(refusal.to_string()));
+                    }
                     break;
                 }
                 // The cause may be the gas, the size, or one of the answers.
@@ -337,7 +349,7 @@ impl Mirror {
 
     async fn simulate_with_table(&mut self, call: abi::deliverCall) -> Result<Simulation, MirrorError> {
         let refusal = match self.try_delivery(&call).await? {
-            Ok(data) => return Ok(Ok(data)),
+            simulation @ (Ok(_) | Err(Refusal::Expired)) => return Ok(simulation),
             Err(refusal) => refusal,
         };
         let Some(witnesses) = &mut self.witnesses else { return Ok(Err(refusal)) };
@@ -377,7 +389,7 @@ impl Mirror {
         }
         match self.chain.call_with_gas(self.address, data.clone(), self.judged_at.hash, MAX_DELIVERY_GAS).await {
             Ok(_) => Ok(Ok(data)),
-            Err(Error::Reverted(data)) => Ok(Err(Refusal::Reverted(data))),
+            Err(Error::Reverted(data)) => Ok(Err(Refusal::of_revert(data))),
             Err(error) if error.is_deterministic() => Ok(Err(Refusal::Halted(error))),
             Err(error) => Err(error.into()),
         }
@@ -467,6 +479,13 @@ mod tests {
         let mut verdicts = Verdicts::from([(0, verdict(12)), (1, verdict(10)), (2, verdict(11)), (3, verdict(12))]);
         remove_orphans(&mut verdicts, |block| std::future::ready(Ok(block.number <= 10))).await.unwrap();
         assert_eq!(verdicts, Verdicts::from([(1, verdict(10))]));
+    }
+
+    #[test]
+    fn an_expiry_is_told_from_refusals_that_another_proof_could_avoid() {
+        let refusal = |error: &str| Refusal::of_revert(keccak256(error).0.into_iter().take(4).collect());
+        assert!(matches!(refusal("AnswersExpired()"), Refusal::Expired));
+        assert!(matches!(refusal("SignatureRefused()"), Refusal::Reverted(_)));
     }
 
     #[test]

@@ -31,10 +31,16 @@ contract PriceMirrorTest is AvsTest {
         _deliver(prices.ask(FEED), 1);
         uint32 late = prices.ask(FEED);
         cheats.warp(questionOf(prices, late).deadline + 1);
-        _deliver(late, 2);
+        cheats.expectPartialRevert(AvsMirror.AnswersExpired.selector);
+        this.deliver(late, 2);
         cheats.assertFalse(mirror.isDelivered(late));
         cheats.expectPartialRevert(PriceMirror.StalePrice.selector);
         mirror.latest(FEED);
+    }
+
+    /// @dev Lets `expectRevert` cover all calls of a delivery.
+    function deliver(uint32 index, int256 price) external {
+        _deliver(index, price);
     }
 
     function _deliver(uint32 index, int256 price) private {
