@@ -157,16 +157,6 @@ abstract contract SharedState {
         emit StateReset(firstBlock);
     }
 
-    /// @dev Moves the checkpoint to the start of this block, so that the next step needs no logs of an idle period.
-    /// Call it only if no earlier block has an unread event: such events would be lost. It does nothing while the
-    /// latest step is open or expired, because that step's answer must follow the checkpoint that it was asked with.
-    function _skipIdleBlocks() internal {
-        SharedStateStorage storage state = _sharedStateStorage();
-        if (state.deadline != 0 || state.nextBlock >= block.number) return;
-        state.nextBlock = uint64(block.number);
-        state.nextLog = 0;
-    }
-
     /// @dev Also closes the open step.
     function _storeCheckpoint(Checkpoint memory checkpoint) private {
         SharedStateStorage storage state = _sharedStateStorage();

@@ -32,10 +32,6 @@ contract StateService is AvsBase, SharedState {
         _ask(_beginStep(window));
     }
 
-    function skipIdleBlocks() external {
-        _skipIdleBlocks();
-    }
-
     function reset(uint64 firstBlock) external {
         _resetState(firstBlock);
     }
@@ -129,29 +125,6 @@ contract SharedStateTest is SharedStateKit {
         avs.advance();
         answer(avs, 1, _checkpoint(ROOT, START_BLOCK + 1, 0), 100);
         _assertDueFrom(1 + 10 seconds + 1 hours);
-    }
-
-    function test_skippingIdleBlocksKeepsTheRootAndTheNextStepStartsThere() public {
-        avs.advance();
-        answer(avs, 0, _checkpoint(ROOT, 40, 7), 100);
-        vm.roll(500);
-        avs.skipIdleBlocks();
-        _assertState(_checkpoint(ROOT, 500, 0), START_BLOCK);
-        vm.warp(2 hours);
-        avs.advance();
-        vm.assertTrue(keccak256(abi.encode(_step(1).start)) == keccak256(_checkpoint(ROOT, 500, 0)));
-    }
-
-    function test_skippingIdleBlocksNeverMovesBackOrPastAnUnansweredStep() public {
-        avs.reset(START_BLOCK + 5);
-        avs.skipIdleBlocks();
-        _assertState(_checkpoint(0, START_BLOCK + 5, 0), 0);
-        avs.reset(5);
-        avs.advance();
-        avs.skipIdleBlocks();
-        vm.warp(2 hours);
-        avs.skipIdleBlocks();
-        _assertState(_checkpoint(0, 5, 0), START_BLOCK);
     }
 
     function test_atItsDeadlineAStepIsAnswerableAndNoOtherIsDue() public {

@@ -82,8 +82,8 @@ fn describe_checkpoint(block: u64, is_idle: bool, logs: Result<(), Error>) -> Fi
     match logs {
         Ok(()) => Passed(format!("the endpoint has the logs of block {block}, the shared map's checkpoint")),
         Err(error) if is_idle => Warning(format!(
-            "cannot read the logs of block {block}, the shared map's checkpoint. No step is due now, but the next one needs \
-             them unless the contract calls `_skipIdleBlocks`: ask the AVS's team, or {REMEDY} ({error})"
+            "cannot read the logs of block {block}, the shared map's checkpoint. No step is due now, but the next one may \
+             need them: {REMEDY} ({error})"
         )),
         Err(error) => Failed(format!(
             "cannot read the logs of block {block}, the shared map's checkpoint, so this node signs no step: {REMEDY} ({error})"

@@ -20,10 +20,6 @@ contract Scores is AvsBase, SharedState {
     /// @dev Restricts the caller, because whoever can create keys can fill the map. Makes a step due.
     modifier changesScores() {
         if (msg.sender != owner) revert NotOwner(msg.sender);
-        (Checkpoint memory checkpoint,) = sharedState();
-        // All events are read, so operators need no logs since then, which their endpoints may have pruned. Without
-        // the override of `stepInterval`, the plugin may read other events, and no block is skipped.
-        if (checkpoint.nextBlock >= _eventsEnd && stepInterval(false) == NO_STEP) _skipIdleBlocks();
         _eventsEnd = uint64(block.number) + 1;
         _;
     }
@@ -53,11 +49,11 @@ contract Scores is AvsBase, SharedState {
         return stateContains(abi.encode(account), abi.encode(score), proof);
     }
 
-    /// @dev A step is due exactly while events are unread. Remove this override if the plugin reads events
-    /// that are emitted without `changesScores`, or they are lost.
-    function stepInterval(bool) public view override returns (uint64) {
+    /// @dev A step is due at once while this contract's events are unread. The default steps, one an hour, read any
+    /// other events that avs.toml selects, and spare the operators old logs.
+    function stepInterval(bool isBehind) public view override returns (uint64) {
         (Checkpoint memory checkpoint,) = sharedState();
-        return checkpoint.nextBlock < _eventsEnd ? 0 : NO_STEP;
+        return checkpoint.nextBlock < _eventsEnd ? 0 : super.stepInterval(isBehind);
     }
 
     /// @dev Ten minutes for a step, and five for confirmations. Give the cluster the same `deadline`.

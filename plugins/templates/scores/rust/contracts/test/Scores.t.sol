@@ -22,8 +22,7 @@ contract ScoresTest is AvsTest {
         cheats.assertFalse(avs.hasScore(ALICE, 6, new bytes32[](0)));
     }
 
-    function test_aStepIsDueOnlyWhileEventsAreUnread() public {
-        cheats.assertFalse(avs.isStepDue());
+    function test_aStepIsDueAtOnceWhileEventsAreUnreadAndOtherwiseHourly() public {
         avs.award(ALICE, 4);
         cheats.roll(10);
         avs.advance();
@@ -32,11 +31,15 @@ contract ScoresTest is AvsTest {
         answer(avs, 0, _checkpoint(4, 10), 67);
         avs.advance();
         answer(avs, 1, _checkpoint(2, 11), 67);
-        cheats.warp(365 days);
+        uint256 askedAt = questionOf(avs, 1).deadline - avs.responseWindow();
+        cheats.warp(askedAt + 1 hours - 1);
         cheats.assertFalse(avs.isStepDue());
+        cheats.warp(askedAt + 1 hours);
+        cheats.assertTrue(avs.isStepDue());
     }
 
-    function test_aStepSkipsIdleBlocksButNoUnreadEvent() public {
+    /// @dev Another contract may have emitted events in between.
+    function test_aStepStartsWhereThePreviousOneEnded() public {
         avs.award(ALICE, 4);
         cheats.roll(10);
         avs.advance();
@@ -47,7 +50,7 @@ contract ScoresTest is AvsTest {
         avs.halve();
         avs.advance();
         SharedState.Step memory step = abi.decode(questionOf(avs, 1).request, (SharedState.Step));
-        cheats.assertTrue(keccak256(abi.encode(step.start)) == keccak256(_checkpoint(4, 500)));
+        cheats.assertTrue(keccak256(abi.encode(step.start)) == keccak256(_checkpoint(4, 10)));
     }
 
     function test_anAnswerWithTooLittleStakeIsRefused() public {
