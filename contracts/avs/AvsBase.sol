@@ -77,8 +77,9 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @dev The location of `AvsStorage`. The transient slot with the same number is the reentrancy lock.
     bytes32 private constant AVS_SLOT = 0xa916474cbf5e65844b33b46400eeec599b94258e81fb7228e887c0ba6815ea00;
     /// @dev Pays for the call itself, with cold access to an EIP-7702 delegate (2,700 gas), and for recording the
-    /// failure and ending the answer after a consumer has burnt its gas. The rest is a margin for repriced opcodes.
-    uint256 private constant CALLBACK_OVERHEAD_GAS = 20_000;
+    /// failure and ending the answer after a consumer has burnt its gas. The record takes 20,000 if the same transaction
+    /// has asked, as in a Foundry test, and otherwise 100. The rest is a margin for repriced opcodes.
+    uint256 private constant CALLBACK_OVERHEAD_GAS = 40_000;
     /// @dev The bytes of a question's hash that `avsSchemaHash` replaces. A second slot would cost 22,100 gas.
     bytes32 private constant AVS_SCHEMA_MASK = bytes32(uint256(type(uint32).max));
     /// @dev The length of a failed callback's record. The 80 zero bits above it tell it from a question's hash.
