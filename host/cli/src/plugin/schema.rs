@@ -78,7 +78,8 @@ pub(super) async fn check(
         let described = old.described.replace(&format!("{QUESTION_FIELDS}, "), "");
         let old = excerpt(old.fields.as_ref().unwrap_or(&described));
         return Err(PluginError::SchemaChanged { old, new: new.fields });
-    } else if changed.is_some() || former.iter().any(|former| former.hash.is_some_and(|former| former != hash)) {
+    }
+    if changed.is_some() || former.iter().any(|former| former.hash.is_some_and(|former| former != hash)) {
         logs::warn(
             "this version has another schema hash: it answers nothing until the deployed contract states the same one",
         );
