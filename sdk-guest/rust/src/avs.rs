@@ -78,13 +78,16 @@ pub trait Avs: Sized {
     /// ```
     fn digest(task: &Task<Self::Request>, response: &Self::Response) -> B256 {
         let _ = (task, response);
-        // Unlike the compiler's error for a missing method, this one says what to write.
+        // Unlike the compiler's error for a missing method, this one says what to write. The condition never holds. It depends on
+        // `Self`, or the optimizer would evaluate it for the SDK itself.
         const {
-            panic!(
+            assert!(
+                size_of::<Self::Response>() == usize::MAX,
                 "write `fn digest` in `impl Avs`. Return `task_digest(task, response)`, or \
                  `keccak256(response.encode())` if your contract checks the hash of the response alone"
-            )
+            );
         }
+        B256::ZERO
     }
 
     /// Returns the extension that the operator sends with a response.

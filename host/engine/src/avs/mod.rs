@@ -132,7 +132,7 @@ pub struct AvsHandle {
 
 eigenshift_env::thread_safe!(
     AvsHandle: ctx, operator, filters, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence,
-    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map,
+    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map, payloads,
 );
 
 impl AvsHandle {

@@ -147,7 +147,7 @@ fn the_task_digest_equals_that_of_the_other_sdks() {
         }
     }
     let vector: serde_json::Value = serde_json::from_str(include_str!("../../../testdata/task-digest.json")).unwrap();
-    let bytes = |name: &str| eigenshift_guest::alloy_primitives::hex::decode(vector[name].as_str().unwrap()).unwrap();
+    let bytes = |name: &str| alloy_primitives::hex::decode(vector[name].as_str().unwrap()).unwrap();
     let mut task = task(bytes("request"));
     task.index = u32::try_from(vector["index"].as_u64().unwrap()).unwrap();
     task.service.chain_id = vector["chainId"].as_u64().unwrap();
