@@ -69,7 +69,8 @@ pub fn check(workspace: &Workspace) -> Result<()> {
         let (moved, lost): (Vec<&str>, Vec<&str>) = lost.partition(|line| line.split(' ').nth(1) == Some("storage"));
         ensure!(moved.is_empty(), "proxies of release {} lose:\n  {}", release.version, moved.join("\n  "));
         // The changelog names a file as users import it.
-        let lost = Vec::from_iter(lost.iter().map(|line| line.replacen("contracts/", "eigenshift/", 1)));
+        let lost = lost.iter().flat_map(|line| new_duties(line, &now).unwrap_or_else(|| vec![(*line).to_owned()]));
+        let lost = Vec::from_iter(lost.map(|line| line.replacen("contracts/", "eigenshift/", 1)));
         removals.check("contracts", lost.iter().map(String::as_str))?;
         println!("api: the contracts are compatible with release {}", release.version);
     }
@@ -83,6 +84,15 @@ pub fn check(workspace: &Workspace) -> Result<()> {
         ensure!(now.difference(&broken).any(|line| line.contains(lost)), "the check misses a planted break in {file}");
     }
     Ok(())
+}
+
+/// For a lost list of abstract functions, returns a line for each function that heirs must now implement too.
+fn new_duties(lost: &str, now: &BTreeSet<String>) -> Option<Vec<String>> {
+    let (owner, before) = lost.split_once(" whose heirs implement ")?;
+    let list = now.iter().find_map(|line| line.strip_prefix(owner)?.strip_prefix(" whose heirs implement "))?;
+    let added = list.split('"').skip(1).step_by(2).filter(|name| !before.contains(&format!("{name:?}")));
+    Some(Vec::from_iter(added.map(|name| format!("{owner} whose heirs must now implement {name}"))))
+        .filter(|lines| !lines.is_empty())
 }
 
 /// Returns solc's output, without generating code.

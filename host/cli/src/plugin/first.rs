@@ -47,7 +47,7 @@ fn has_same_terms(stored: &Release, shown: &Release) -> bool {
 }
 
 impl FirstRelease {
-    /// Reads the plugin beside the launch file, and prints what a signature would cover. Writes nothing.
+    /// Reads the plugin beside the launch file, and prints what a signature would cover. Writes no release.
     pub(crate) async fn show(launch_file: &Path, service: Service, publishers: Publishers) -> Result<Self, CliError> {
         let (bundle, manifest) = read_plugin(launch_file).await?;
         artifact::print_terms(&bundle, &service, SEQUENCE, None);

@@ -68,11 +68,15 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
     let workspace = tempfile::tempdir().unwrap();
     built(workspace.path(), "my-avs");
     let project = workspace.path().join("my-avs");
+    // Otherwise a request that is running at the activation gets no further signature.
+    let manifest = std::fs::read_to_string(project.join("avs.toml")).unwrap();
+    assert!(manifest.contains("\nrollback = false\n"), "{manifest}");
+    let manifest = manifest.replace("rollback = false", "rollback = true");
+    std::fs::write(project.join("avs.toml"), &manifest).unwrap();
     let mut dev = Dev::start(workspace.path(), &[]);
     let first = dev.answered(0, "0.1.0");
 
     // Only the manifest changes: the digest is new, and nothing has to be compiled.
-    let manifest = std::fs::read_to_string(project.join("avs.toml")).unwrap();
     std::fs::write(project.join("avs.toml"), manifest.replace("0.1.0", "0.2.0")).unwrap();
     let swapped = dev.wait(first, "answers from now on");
     let answered = dev.answered(swapped, "0.2.0");

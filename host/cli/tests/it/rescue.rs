@@ -22,11 +22,9 @@ use crate::questions::troubleshooting_commands;
 /// The cursor stays 64 blocks behind the final block, and moves in steps of 256.
 const BLOCKS_TO_MOVE_CURSOR: usize = 330;
 
-/// Starts a cluster whose further versions forbid an automatic rollback, so that only a fix can help.
+/// The versions' manifests omit `rollback`, so only a fix can help.
 async fn without_rollbacks(plugin: &str, settings: &str) -> Team {
-    let mut team = Team::start(Workspace::new().await, plugin, NO_BUG, settings).await;
-    team.manifest.insert("rollback".to_owned(), false.into());
-    team
+    Team::start(Workspace::new().await, plugin, NO_BUG, settings).await
 }
 
 /// Ships a bug, and asks questions that it leaves open.
@@ -105,7 +103,9 @@ async fn long_a_fix_answers_questions_that_wait_were_declined_or_are_behind_the_
 
 async fn roll_back_automatically(team: &mut Team, bug: &str) {
     let working = team.active_bundle().await;
+    team.manifest.insert("rollback".to_owned(), true.into());
     team.ship(bug).await;
+    team.manifest.remove("rollback");
     team.ask(HIT).await;
     assert_eq!(team.until_activation().await, working, "{bug}");
     team.until_rescued(&format!("{bug}, from the rollback")).await;
@@ -129,7 +129,6 @@ async fn long_a_rollback_or_a_fix_answers_the_questions_whose_observation_trappe
     let bug = "trap-in-observe";
     let mut team = Team::start(Workspace::new().await, OBSERVER, NO_BUG, "").await;
     roll_back_automatically(&mut team, bug).await;
-    team.manifest.insert("rollback".to_owned(), false.into());
     strand(&mut team, bug).await;
     until_attempts_failed(&team).await;
     fix(&mut team, bug).await;

@@ -122,6 +122,9 @@ async fn one_idempotency_key_makes_one_task() {
     let made = [&a, &b, &c].iter().filter(|answer| answer.body["outcome"] == json!("task")).count();
     assert!(made >= 1, "{a:?} {b:?} {c:?}");
     assert_eq!(cluster.handle(0).read(|state| state.tasks.len()), 2);
+    // Of two payloads that race for one key, one is refused.
+    let (a, b) = tokio::join!(create(Some("raced"), body), create(Some("raced"), br#"{"payload":"0x04"}"#));
+    assert_eq!([a.status.min(b.status), a.status.max(b.status)], [200, 422], "{a:?} {b:?}");
     cluster.end().await;
 }
 

@@ -87,7 +87,10 @@ async fn a_new_cluster_starts_at_an_open_question_only_if_it_cannot_repeat_an_an
         let task = NewTask { index, request: Bytes::new(), keys_expected: 1 };
         alone.probe.on_triggers(move |_| Some(Ok(TriggerPlan::Create(task.clone()))));
         alone.probe.set_answered(is_answered);
-        alone.cluster.operators[0].setup = Box::new(|setup| setup.takes_open_questions = true);
+        alone.cluster.operators[0].setup = Box::new(|setup| {
+            setup.takes_open_questions = true;
+            setup.deadline = eigenshift_node::Deadline::Default;
+        });
         emit(&alone.cluster, &[contract]).await;
         let event_block = alone.cluster.chain.head().await.unwrap().block.number;
         mine(&alone.cluster, 5).await;

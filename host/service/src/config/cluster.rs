@@ -125,7 +125,7 @@ pub struct ClusterConfig {
     /// Example: `publisher-threshold = 1`
     publisher_threshold: Option<u32>,
     /// Length of a new plugin version's trial period, in tasks, at most 1024. If operators with a third of the stake give differing
-    /// responses during the trial, the cluster rolls back to the previous version. `0` disables the trial.
+    /// responses during the trial, the cluster rolls back a version that has `rollback = true`. `0` disables the trial.
     /// Default: `128`.
     /// Example: `trial-tasks = 500`
     trial_tasks: Option<u32>,

@@ -12,7 +12,7 @@ use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Accepted, Settings, State, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger};
-use eigenshift_types::{BlockRef, OperatorSet, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, BlockRef, OperatorSet, TaskIndex, TaskSpec, keccak256};
 
 use super::admission::{is_previous, lacks_stake};
 use super::error::LedgerRefusal;
@@ -33,6 +33,7 @@ pub(crate) struct Draft {
     index: TaskIndex,
     /// Whether the index comes from the plugin or from the event's former task.
     is_index_given: bool,
+    request_hash: B256,
     settings: Settings,
 }
 
@@ -177,9 +178,18 @@ impl TaskCreator {
             self.own_drafts.note_created(id, trigger, &spec);
         }
         let batch_size = batch_size(logic, &settings);
+        let request_hash = keccak256(&spec.request);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
         let command = replacement::creating(ctx, &self.origins, create, batch_size).await?;
-        Ok(Draft { command, id: id.clone(), block, index, is_index_given: task.index.is_some(), settings })
+        Ok(Draft {
+            command,
+            id: id.clone(),
+            block,
+            index,
+            is_index_given: task.index.is_some(),
+            request_hash,
+            settings,
+        })
     }
 
     /// Interprets the ledger's reply to a draft.
@@ -205,10 +215,13 @@ impl TaskCreator {
                 .values()
                 .rfind(|task| task.trigger == *id)
                 .filter(|_| state.is_used_at(id, block.number))
-                .map(|task| task.spec.index)
+                .map(|task| (task.spec.index, draft.request_hash == keccak256(&task.spec.request)))
         };
-        if let Some(index) = ctx.ledger.read(existing_index) {
-            return Ok(Triggered::Task { index });
+        match ctx.ledger.read(existing_index) {
+            // The winner may have had another payload.
+            Some((_, false)) if matches!(id, TriggerId::Request { .. }) => return Ok(Triggered::Used),
+            Some((index, _)) => return Ok(Triggered::Task { index }),
+            None => {}
         }
         let Err(error) = proposed else {
             return Err(TriggerError::not_now("whether the task was created is not known yet"));
