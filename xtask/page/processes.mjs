@@ -160,7 +160,8 @@ export async function startCluster(context) {
       const plugin = join(EIGENSHIFT_COMPONENTS, ORACLE);
       const manifest = join(folder, "avs.toml");
       const original = await readFile(`${plugin}.avs.toml`, "utf8");
-      await writeFile(manifest, original.replace(/^version = .*/m, `version = "${version}"`));
+      // Only a version that allows an automatic rollback is on trial.
+      await writeFile(manifest, original.replace(/^version = .*/m, `version = "${version}"\nrollback = true`));
       const key = join(PAGE_KEYS, "operator-1.key");
       await command("plugin", "deploy", `${plugin}.wasm`, "--manifest", manifest, "--publisher-key", key);
     },
