@@ -61,7 +61,8 @@ impl Team {
     fn new() -> Self {
         let team = Self { folder: tempfile::tempdir().unwrap(), members: [Server::registry(), Server::registry()] };
         std::fs::copy(components().join("price-oracle.wasm"), team.path("plugin.wasm")).unwrap();
-        std::fs::copy(components().join("price-oracle.avs.toml"), team.path("avs.toml")).unwrap();
+        let manifest = std::fs::read_to_string(components().join("price-oracle.avs.toml")).unwrap();
+        team.write("avs.toml", format!("rollback = false\nnumbering = \"contract\"\n{manifest}"));
         team.write("key", hex::encode(KEY));
         let [first, second] = team.members.each_ref().map(Server::address);
         team.write(
@@ -200,6 +201,27 @@ fn nothing_is_signed_unless_the_members_confirm_one_sequence_for_this_cluster() 
     team.fails(RELEASE, "sequence-unknown");
     assert!(!team.path("release.wasm").exists());
     assert_eq!(team.release("--sequence 3").publication.sequence, 3);
+}
+
+#[test]
+fn a_manifest_with_only_its_required_keys_is_signed_with_the_safe_values_and_no_warning() {
+    let team = Team::new();
+    team.write("avs.toml", "name = \"a\"\nversion = \"1\"\nworld = \"0.1\"\nimports = [\"chain\"]\n");
+    let finished = team.run(RELEASE);
+    assert!(
+        finished.code == Some(0) && finished.err.lines().all(|line| line.starts_with("added to ")),
+        "{finished:#?}"
+    );
+    let release = Release::decode(&Bytes::from(team.read("release.wasm"))).unwrap();
+    let signed = release.bundle.manifest();
+    for line in ["rollback = false", "numbering = \"contract\"", "call-gas = 16000000"] {
+        assert!(signed.lines().any(|found| found == line), "{line}: {signed}");
+    }
+    assert_eq!(
+        signed.as_bytes(),
+        team.read("avs.toml"),
+        "a node that is configured with the files has the same digest"
+    );
 }
 
 #[test]

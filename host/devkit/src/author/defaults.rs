@@ -18,7 +18,7 @@ pub fn pin(project: &Project) -> Result<bool, AuthorError> {
     let report = inspect(&files::component(&project.component)?);
     let added = write(project, report.is_ok_and(|report| is_task_source(&report)))?;
     for line in &added {
-        crate::say(&format!("added to {}: {line}", project.manifest.display()));
+        eprintln!("added to {}: {line}", project.manifest.display());
     }
     Ok(!added.is_empty())
 }
