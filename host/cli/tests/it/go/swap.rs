@@ -42,9 +42,10 @@ async fn transactions(workspace: &Workspace) -> u64 {
 /// Deploys a component, with questions open until it is active on all nodes. Then lets it answer some more.
 async fn replace(workspace: &Workspace, questions: &mut Questions, component: &str, activations: u64) {
     let folder = workspace.folder.path();
-    let digest = files::bundle(&folder.join(component), &folder.join("avs.toml")).unwrap().digest();
     questions.keep_open(OPEN_QUESTIONS).await;
     workspace.command(2, &["plugin", "deploy", component, "--publisher-key", "publisher.key"]).success();
+    // The command has completed the manifest.
+    let digest = files::bundle(&folder.join(component), &folder.join("avs.toml")).unwrap().digest();
     for number in 1..=OPERATORS {
         let is_active = async || {
             questions.keep_open(OPEN_QUESTIONS).await;
@@ -53,7 +54,6 @@ async fn replace(workspace: &Workspace, questions: &mut Questions, component: &s
         workspace.until(&format!("operator {number} runs {component}"), is_active).await;
     }
     questions.ask_and_wait(workspace, OPEN_QUESTIONS, OPEN_QUESTIONS).await;
-    // If the component failed, the cluster would roll back, and the other one would answer.
     for number in 1..=OPERATORS {
         let bundles = workspace.status(number).await.unwrap().bundles;
         assert_eq!((bundles.active, bundles.activations), (digest, activations), "{bundles:#?}");
