@@ -55,6 +55,7 @@ fn complete(manifest: &Manifest, text: &str, is_task_source: bool) -> Result<(St
         }
     };
     let root = document.as_table_mut();
+    let written: Vec<String> = root.iter().map(|(key, _)| key.to_owned()).collect();
     add(root, "rollback", false.into(), "so that only the publishers can bring an earlier version back");
     if is_task_source {
         add(root, "numbering", "contract".into(), "so that no other task can take the index of a contract's event");
@@ -62,6 +63,10 @@ fn complete(manifest: &Manifest, text: &str, is_task_source: bool) -> Result<(St
     if manifest.reads_chains() {
         add(root, "call-gas", PORTABLE_CALL_GAS.cast_signed().into(), "because some clients grant a call no more");
     }
+    // Authors add tables right after `imports`, so new keys go before it.
+    let place = |key: &str| written.iter().position(|known| known == key);
+    let rank = |key: &str| (place(key).or(place("imports")).unwrap_or(usize::MAX), place(key).is_some());
+    root.sort_values_by(|a, _, b, _| rank(a).cmp(&rank(b)));
     if let Some(state) = root.get_mut("state").and_then(Item::as_table_like_mut) {
         add(state, WHOLE, true.into(), "so that no root describes half a transaction");
     }
@@ -126,6 +131,12 @@ mod tests {
             let line = if text.contains('\r') { "rollback = false\r\n" } else { "rollback = false\n" };
             assert_eq!((now.replace(line, ""), added.len()), (text, 1));
         }
+    }
+
+    #[test]
+    fn imports_stays_the_last_line_before_the_tables() {
+        let (text, _) = completed(&format!("{TOP}imports = [\"log\"]\n[limits]\n")).unwrap();
+        assert_eq!(text, format!("{TOP}rollback = false\nnumbering = \"contract\"\nimports = [\"log\"]\n[limits]\n"));
     }
 
     #[test]
