@@ -73,8 +73,8 @@ func (Defaults[Req, Resp]) Extension(Task[Req], Resp) []byte { return nil }
 // Check accepts every response.
 func (Defaults[Req, Resp]) Check(Task[Req], Peer, Resp) error { return nil }
 
-// Register makes the host call plugin. Call it in an init function.
-func Register[Req, Resp any](plugin Plugin[Req, Resp]) { registered = adapter[Req, Resp]{plugin} }
+// Register makes the host call plugin. Call it in an init function. P lets the compiler name a method that is missing.
+func Register[Req, Resp any, P Plugin[Req, Resp]](plugin P) { registered = adapter[Req, Resp]{plugin} }
 
 // Encode returns the bytes of a request, a response or an observation. They are Solidity's abi.encode(value); package
 // abi lists the types. A type with the methods MarshalBinary and UnmarshalBinary chooses its own encoding, in which
