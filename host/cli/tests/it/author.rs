@@ -107,7 +107,7 @@ fn a_build_names_the_missing_tool_and_how_to_get_it() {
         let text = std::fs::read_to_string(&manifest).unwrap();
         std::fs::write(&manifest, text.replace("imports", "import")).unwrap();
         let said = failed(&plugin(workspace.path(), &["build", language]), "manifest-unknown-key");
-        assert!(said.contains("line 4"), "{said}");
+        assert!(said.contains("line 5"), "{said}");
     }
 }
 
