@@ -84,6 +84,10 @@ abstract contract AvsBase is Batches, NotesTables {
     bytes32 private constant AVS_SCHEMA_MASK = bytes32(uint256(type(uint32).max));
     /// @dev The length of a failed callback's record. The 80 zero bits above it tell it from a question's hash.
     uint256 private constant CALLBACK_RECORD_BITS = 176;
+    /// @dev Takes the place of the block's hash in a certificate which says that the question's block is final.
+    bytes32 private constant FINAL_BLOCK = 0;
+    /// @dev The system contract of EIP-2935. It has the hashes of the last 8,191 blocks.
+    address private constant BLOCK_HASH_HISTORY = 0x0000F90827F1C53a10cb7A02335B175320002935;
 
     /// @notice Knows the operators and checks their signatures.
     ICertificateChecker public immutable registry;
@@ -96,7 +100,7 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @notice Accepts a response that enough operators have signed. Anybody may call it.
     /// @param question from the event `Asked`
     /// @param response the ABI encoding of the response struct
-    /// @param proof the signature over `digest`, in the registry's encoding; empty inside a batch
+    /// @param proof the signature over `digest` and the block, in the registry's encoding; empty inside a batch
     function answer(Question calldata question, bytes calldata response, bytes calldata proof) external {
         uint256 startGas = gasleft();
         if (_takeAnswerLock()) revert ReentrantAnswer();
@@ -136,8 +140,9 @@ abstract contract AvsBase is Batches, NotesTables {
         _releaseAnswerLock();
     }
 
-    /// @notice Returns what operators sign. It covers the chain, this contract, the question, the schema and the
-    /// response.
+    /// @notice Covers the chain, this contract, the question, the schema and the response. Operators sign
+    /// `keccak256(abi.encode(digest, blockHash))` with the hash of the question's block, so a reorg voids their
+    /// signatures. A zero hash says that the block is final. Only that counts once the chain has forgotten the hash.
     function digest(Question calldata question, bytes calldata response) public view returns (bytes32) {
         return _answerDigest(_withAvsSchema(_hashAvsQuestion(question)), response);
     }
@@ -167,9 +172,10 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @notice Nodes call this before they work on a question.
     /// @return hash `avsSchemaHash()`
     /// @return isCurrent false if the question is unanswered, and was asked under another schema
-    function avsSchemaOf(uint32 index) external view returns (bytes32 hash, bool isCurrent) {
+    /// @return needsFinality whether only certificates count which say that the question's block is final
+    function avsSchemaOf(uint32 index) external view returns (bytes32 hash, bool isCurrent, bool needsFinality) {
         bytes32 stored = _avsStorage().unanswered[index];
-        return (avsSchemaHash(), !_isQuestionHash(stored) || stored == _withAvsSchema(stored));
+        return (avsSchemaHash(), !_isQuestionHash(stored) || stored == _withAvsSchema(stored), logsCertificates());
     }
 
     /// @notice The share of each quorum's stake that must sign. The cluster's tasks must require at least as much.
@@ -203,6 +209,7 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @notice Whether answers log their proofs, which a relay needs for an `AvsMirror`. Calldata is no substitute,
     /// because anybody may answer through another contract.
+    /// @dev Another chain cannot check a block's hash, so each answer then waits until its question's block is final.
     function logsCertificates() public view virtual returns (bool) {
         return false;
     }
@@ -347,9 +354,14 @@ abstract contract AvsBase is Batches, NotesTables {
         }
     }
 
-    function _requireThreshold(bytes32 signedDigest, uint32 referenceBlock, bytes calldata proof) private {
+    function _requireThreshold(bytes32 answerDigest, uint32 referenceBlock, bytes calldata proof) private {
         bytes memory quorumNumbers = quorums();
         if (quorumNumbers.length == 0) revert ThresholdNotMet(0, 0);
+        bytes32 signedDigest = _withBlockHash(answerDigest, FINAL_BLOCK);
+        // A batch may say "final" while the hash is still known, so a transaction cannot expire while it is pending.
+        if (!logsCertificates() && (proof.length != 0 || !_isInBatch(signedDigest))) {
+            signedDigest = _withBlockHash(answerDigest, _knownBlockHash(referenceBlock));
+        }
         (uint96[] memory signed, uint96[] memory total) =
             _checkCertificate(signedDigest, quorumNumbers, referenceBlock, proof);
         uint256 percentage = thresholdPercentage();
@@ -413,6 +425,25 @@ abstract contract AvsBase is Batches, NotesTables {
             mstore(add(buffer, 0x20), address())
             mstore(add(buffer, 0x40), questionHash)
             hash := keccak256(buffer, 0x80)
+        }
+    }
+
+    function _withBlockHash(bytes32 answerDigest, bytes32 blockHash) private pure returns (bytes32 hash) {
+        assembly ("memory-safe") {
+            mstore(0, answerDigest)
+            mstore(0x20, blockHash)
+            hash := keccak256(0, 0x40)
+        }
+    }
+
+    /// @dev `FINAL_BLOCK` if the chain has forgotten the hash. That asks for more, so starving the call gains nothing.
+    function _knownBlockHash(uint256 number) private view returns (bytes32 hash) {
+        hash = blockhash(number);
+        if (hash != 0) return hash;
+        assembly ("memory-safe") {
+            mstore(0, number)
+            let succeeded := staticcall(gas(), BLOCK_HASH_HISTORY, 0, 0x20, 0, 0x20)
+            if and(succeeded, eq(returndatasize(), 0x20)) { hash := mload(0) }
         }
     }
 

@@ -4,8 +4,9 @@ pragma solidity ^0.8.28;
 import {AvsBase, ICertificateChecker} from "./AvsBase.sol";
 
 /// @title Verifies the answers of an `AvsBase` contract on another chain, and handles each at most once
-/// @notice Implement `_onDelivered`. A certificate proves that the operators signed an answer, not that the home
-/// contract accepted it, and every mirror accepts the same certificate. So use a mirror for feeds, not for transfers.
+/// @notice Implement `_onDelivered`. A certificate proves that the operators signed an answer to a final question,
+/// not that the home contract accepted it, and every mirror accepts the same certificate. So use a mirror for feeds,
+/// not for transfers.
 /// @dev A proxy needs no initializer: the settings are immutable, and storage is namespaced. Needs transient storage
 /// (EIP-1153).
 abstract contract AvsMirror {
@@ -176,7 +177,7 @@ abstract contract AvsMirror {
         return block.timestamp > question.deadline;
     }
 
-    /// @dev What `AvsBase.digest` or `Batches.batchDigest` returns at home. A batch must list every answer.
+    /// @dev The digest of one answer, or what `Batches.batchDigest` returns at home. A batch must list every answer.
     function _signedDigest(Answer[] calldata answers, uint32 batchBlock, bytes32[] calldata digests)
         private
         view
@@ -199,10 +200,12 @@ abstract contract AvsMirror {
         revert NotInBatch(digest);
     }
 
+    /// @dev `AvsBase.digest`, with the zero hash that says "final". This chain cannot check a hash of the home chain.
     function _answerDigest(Answer calldata answer) private view returns (bytes32) {
         bytes32 questionHash = keccak256(abi.encode(answer.question));
         if (_schemaHash != 0) questionHash = (questionHash & ~SCHEMA_MASK) | (_schemaHash & SCHEMA_MASK);
-        return keccak256(abi.encode(_homeChainId, _homeAvs, questionHash, keccak256(answer.response)));
+        bytes32 digest = keccak256(abi.encode(_homeChainId, _homeAvs, questionHash, keccak256(answer.response)));
+        return keccak256(abi.encode(digest, bytes32(0)));
     }
 
     function _requireThreshold(bytes32 digest, bytes calldata proof) private {

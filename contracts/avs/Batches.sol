@@ -15,6 +15,7 @@ abstract contract Batches {
     event BatchCallFailed(uint256 position);
 
     /// @notice Every call of the batch reverted. A sender that simulates the batch thus never pays for a useless one.
+    /// A batch with one call reverts with that call's error instead.
     error AllCallsFailed();
     /// @notice A call of a batch started another batch.
     error NestedBatch();
@@ -67,7 +68,14 @@ abstract contract Batches {
         for (uint256 i = 0; i < calls.length; i++) {
             if (_runBatchCall(i, calls[i])) anySucceeded = true;
         }
-        if (!anySucceeded) revert AllCallsFailed();
+        if (!anySucceeded) {
+            if (calls.length != 1) revert AllCallsFailed();
+            assembly ("memory-safe") {
+                let buffer := mload(0x40)
+                returndatacopy(buffer, 0, returndatasize())
+                revert(buffer, returndatasize())
+            }
+        }
         _batch = 0;
         _forgetBatchArguments();
     }
@@ -98,6 +106,11 @@ abstract contract Batches {
             signedStakes[i] = uint96(stakes >> 96);
             totalStakes[i] = uint96(stakes);
         }
+    }
+
+    /// @dev Whether the running batch lists this digest.
+    function _isInBatch(bytes32 digest) internal view returns (bool) {
+        return _load(_digestSlot(_batch, digest)) != 0;
     }
 
     /// @dev The arguments of the running `submitBatch`, for `AvsBase`. A hook would be simpler, but every contract that

@@ -38,7 +38,7 @@ abstract contract AvsTest {
         avs.submitBatch(referenceBlock, quorums, digests, proof, calls);
     }
 
-    /// @dev Returns the arguments of `submitBatch` for consecutive questions.
+    /// @dev Returns the arguments of `submitBatch` for consecutive questions, whose blocks it calls final.
     function batchOf(AvsBase avs, uint32 first, bytes[] memory responses)
         internal
         returns (uint32 referenceBlock, bytes32[] memory digests, bytes[] memory calls)
@@ -48,7 +48,7 @@ abstract contract AvsTest {
         for (uint32 i = 0; i < responses.length; i++) {
             AvsBase.Question memory question = questionOf(avs, first + i);
             referenceBlock = question.createdBlock;
-            digests[i] = digestOf(avs, question, responses[i]);
+            digests[i] = keccak256(abi.encode(digestOf(avs, question, responses[i]), bytes32(0)));
             calls[i] = abi.encodeCall(AvsBase.answer, (question, responses[i], ""));
         }
     }
@@ -79,7 +79,7 @@ abstract contract AvsTest {
         }
     }
 
-    /// @dev Computes an open question's digest, without calling the contract.
+    /// @dev Computes an open question's `digest`, without calling the contract.
     function digestOf(AvsBase avs, AvsBase.Question memory question, bytes memory response)
         internal
         view

@@ -5,7 +5,8 @@ import {ICertificateChecker} from "../interfaces/ICertificateChecker.sol";
 
 /// @title A checker for tests only: anybody can make its proofs
 /// @notice A proof is `abi.encode(digest, referenceBlock, percentages)`. Each quorum's total stake is 100, and
-/// `percentages` is a `bytes` with the signed stake of each quorum, or with one value for all.
+/// `percentages` is a `bytes` with the signed stake of each quorum, or with one value for all. A proof also counts
+/// for the digest together with the block's hash, or with zero, as `AvsBase` checks it: a test need not know which.
 contract TestChecker is ICertificateChecker {
     /// @notice The contract checks another digest than the one that was signed.
     error OtherDigest(bytes32 certified);
@@ -38,7 +39,9 @@ contract TestChecker is ICertificateChecker {
 
     function _verify(bytes32 digest, uint32 referenceBlock, bytes calldata proof) private view returns (bytes memory) {
         (bytes32 signed, uint32 signedBlock, bytes memory percentages) = abi.decode(proof, (bytes32, uint32, bytes));
-        if (signed != digest) revert OtherDigest(signed);
+        bool isSigned = digest == signed || digest == keccak256(abi.encode(signed, blockhash(referenceBlock)))
+            || digest == keccak256(abi.encode(signed, bytes32(0)));
+        if (!isSigned) revert OtherDigest(signed);
         if (signedBlock != referenceBlock || referenceBlock >= block.number) revert OtherBlock(signedBlock);
         return percentages;
     }
