@@ -3,7 +3,8 @@
 use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER,
 };
-use wasmparser::{Parser, Payload};
+use wasm_encoder::{ComponentImportSection, ComponentSection, ComponentTypeRef, ComponentTypeSection, InstanceType};
+use wasmparser::{Parser, Payload, ValidPayload, Validator};
 use wit_component::ComponentEncoder;
 
 use crate::error::BuildError;
@@ -58,6 +59,25 @@ pub fn encode(module: &[u8]) -> Result<Vec<u8>, BuildError> {
         encoder.encode()
     };
     encode().map_err(|error| BuildError::Encode(format!("{error:#}")))
+}
+
+/// Adds an import without functions. A node that does not know its name refuses the component, whereas it would ignore a custom section.
+///
+/// # Errors
+/// [`BuildError::Encode`] if the component is invalid.
+pub fn mark(component: &mut Vec<u8>, import: &str) -> Result<(), BuildError> {
+    let mut validator = Validator::new();
+    let mut next_type = 0;
+    for payload in Parser::new(0).parse_all(component) {
+        let valid = payload.and_then(|payload| validator.payload(&payload));
+        // The outermost component ends last.
+        if let ValidPayload::End(types) = valid.map_err(|error| BuildError::Encode(error.to_string()))? {
+            next_type = types.as_ref().component_type_count();
+        }
+    }
+    ComponentTypeSection::new().instance(&InstanceType::new()).append_to_component(component);
+    ComponentImportSection::new().import(import, ComponentTypeRef::Instance(next_type)).append_to_component(component);
+    Ok(())
 }
 
 #[cfg(test)]

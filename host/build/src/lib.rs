@@ -7,7 +7,7 @@
 //! - [`Target`]: the two compilation targets of Rust plugins.
 //! - [`Library`]: finds or builds the standard library, and configures cargo to use it.
 //! - [`rust_version`]: the version of Rust that a plugin must compile with on this machine.
-//! - [`encode`]: converts a compiled module to a component.
+//! - [`encode`]: converts a compiled module to a component. [`mark`]: adds an import that older nodes refuse.
 //! - [`RustProject`]: builds an author's project with all of the above.
 //! - `blame`: finds the crate that is responsible for a failed build.
 //! - `go`: builds a project in Go.
@@ -31,7 +31,7 @@ mod target;
 use std::path::PathBuf;
 
 pub use blame::Culprit;
-pub use component::encode;
+pub use component::{encode, mark};
 pub use error::BuildError;
 pub use library::{Library, RustVersion, rust_version};
 pub use project::{PROJECT_ROOT, RustProject};

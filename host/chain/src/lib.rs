@@ -10,7 +10,7 @@
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
 //! - [`source`]: a further chain that the AVS reads, and the block at which all operators read it.
-//! - `calls`: reads of functions that a contract may lack. `avs_base`: the ABI of `AvsBase`.
+//! - `calls`: reads of functions that a contract may lack.
 //! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`refunds`], [`rewards`]: what an operator earns, read from receipts and from EigenLayer's events.
 //! - [`networks`]: the known public chains, with their default terms and limits.
@@ -41,7 +41,6 @@
 //! contract's data (the AVS's plugin).
 
 #[doc(hidden)]
-pub mod avs_base;
 pub mod batch;
 #[doc(hidden)]
 pub mod calls;

@@ -2,10 +2,15 @@
 //!
 //! The signature commits the operator to nothing new, so it is not stored in the signing guard. The guard holds only
 //! the responses of the locked answer, under the table for which they were last checked and signed.
+//!
+//! A *finality certificate* is such a list, too. It names a locked response without its block's hash, which the contract may have
+//! forgotten. The operator signs it only once that block is final, so no response from an orphaned block gets one.
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::batch::Statement;
-use eigenshift_types::{B256, Bytes, Quorums, Service, TaskIndex, TaskSpec};
+use eigenshift_engine_logic::observed::plugin_task;
+use eigenshift_types::avs_base::{FINAL_BLOCK, bind};
+use eigenshift_types::{Address, B256, Bytes, Quorums, Service, TaskIndex, TaskSpec};
 use futures::future::join_all;
 
 use super::Authority;
@@ -18,6 +23,8 @@ pub struct Entry {
     /// None if the ledger has no such task for the batch's aggregator.
     pub candidate: Option<Candidate>,
     pub digests: Vec<B256>,
+    /// The contract for which the batch says that the task's block is final. `digests` are then not bound to a block.
+    pub final_for: Option<Address>,
 }
 
 /// Why a batch is not signed.
@@ -37,10 +44,23 @@ pub fn committee(spec: &TaskSpec) -> (B256, Option<u32>, &Quorums) {
     (spec.set_digest, spec.table_time, &spec.quorums)
 }
 
-/// Returns what operators sign. `newest` is the task with the highest reference block. `None` if a contract cannot name that block.
-pub fn statement(service: &Service, newest: &TaskSpec, digests: Vec<B256>) -> Option<Statement> {
+/// Returns what operators sign. `newest` is the task with the highest reference block. `entries` are the last two fields of
+/// each [`Entry`]. `None` if they are for several contracts, or a contract cannot name that block.
+pub fn statement<'a>(
+    service: &Service,
+    newest: &TaskSpec,
+    entries: impl Iterator<Item = (&'a [B256], Option<Address>)>,
+) -> Option<Statement> {
+    let mut contract = None;
+    let mut listed = Vec::new();
+    for (digests, final_for) in entries {
+        let receiver = final_for.unwrap_or(service.service_manager);
+        (*contract.get_or_insert(receiver) == receiver).then_some(())?;
+        listed
+            .extend(digests.iter().map(|&digest| if final_for.is_some() { bind(digest, FINAL_BLOCK) } else { digest }));
+    }
     let reference_block = newest.reference_block.number.try_into().ok()?;
-    Some(Statement { chain_id: service.chain_id, service_manager: service.service_manager, reference_block, digests })
+    Some(Statement { chain_id: service.chain_id, service_manager: contract?, reference_block, digests: listed })
 }
 
 /// Returns the task with the highest reference block. `None` if the tasks cannot share a batch.
@@ -71,9 +91,9 @@ impl Authority {
         if let Some(task) = checks.iter().position(Result::is_err).and_then(|at| checked.get(at)) {
             return Err(BatchRefusal::Lacks(vec![task.spec.index]));
         }
-        let digests = entries.iter().flat_map(|entry| entry.digests.iter().copied()).collect();
-        let statement = statement(&self.own.service, &newest.spec, digests);
-        let message = statement.ok_or(BatchRefusal::Malformed("the block number is too high"))?.digest();
+        let listed = entries.iter().map(|entry| (entry.digests.as_slice(), entry.final_for));
+        let statement = statement(&self.own.service, &newest.spec, listed);
+        let message = statement.ok_or(BatchRefusal::Malformed("no one contract can take the batch"))?.digest();
         let domain = self.domain_for(key, &newest.spec).map_err(later)?;
         let digest = domain.signed_digest(message);
         let preimage = domain.preimage(message).filter(|_| key.scheme() == Scheme::Ecdsa);
@@ -84,22 +104,38 @@ impl Authority {
         Ok(signature)
     }
 
-    /// Returns the entries whose task is unknown, or that have a digest which the signing guard does not hold for their task.
+    /// Returns the messages that the signing guard must hold for an entry. `None` if this node does not vouch for its finality.
+    async fn messages(&self, entry: &Entry, spec: &TaskSpec) -> Option<Vec<B256>> {
+        let Some(contract) = entry.final_for else { return Some(entry.digests.clone()) };
+        let service = &self.own.service;
+        let logic = self.logic(spec.bundle_digest).ok()?;
+        let task = plugin_task(service, spec, logic.as_ref());
+        let binding = logic.binding(&task).await.ok()?;
+        let is_known = contract == service.service_manager || logic.other_contracts().contains(&contract);
+        // The locked messages cover the hash, so the ledger cannot pass off another block as theirs.
+        let messages = entry.digests.iter().map(|digest| bind(*digest, task.reference_block.hash));
+        (is_known && binding.may_say_final(&*self.own.chain, &task).await.ok()?).then(|| messages.collect())
+    }
+
+    /// Returns the entries whose task is unknown, or that have a message which the signing guard does not hold for their task.
     async fn lacking(&self, entries: &[Entry]) -> Result<Vec<TaskIndex>, GuardError> {
-        let key = |task: &Candidate| (task.question().task, self.domain(&task.spec));
-        let wanted = |entry: &Entry| (entry.index, entry.candidate.as_ref().map(key), entry.digests.clone());
-        let wanted: Vec<_> = entries.iter().map(wanted).collect();
+        let wanted = entries.iter().map(|entry| async move {
+            let task = entry.candidate.as_ref()?;
+            Some((task.question().task, self.domain(&task.spec), self.messages(entry, &task.spec).await?))
+        });
+        let wanted = join_all(wanted).await;
+        let indexes: Vec<TaskIndex> = entries.iter().map(|entry| entry.index).collect();
         let guard = self.own.guard.clone();
         let read = move || {
             let mut lacking = Vec::new();
-            for (index, key, digests) in wanted {
-                let Some((task, domain)) = key else {
+            for (index, wanted) in indexes.into_iter().zip(wanted) {
+                let Some((task, domain, messages)) = wanted else {
                     lacking.push(index);
                     continue;
                 };
                 let signed = guard.signed(task)?;
                 let is_signed = |digest: &B256| signed.iter().any(|own| own.digest == domain.signed_digest(*digest));
-                if !digests.iter().all(is_signed) {
+                if !messages.iter().all(is_signed) {
                     lacking.push(index);
                 }
             }

@@ -8,9 +8,10 @@
 //! - [`payloads`]: shows requests and responses in their declared types.
 //! - [`shared_map`]: the steps of the shared map, and its files. [`state`] exports them.
 //! - [`triggers`]: the logic's events and schedules, and its plans for them. [`numbering`]: the task indexes that it may use.
+//! - [`base`]: the types of an `AvsBase`, and how it binds an answer to its block.
 //! - [`long_calls`]: runs the calls that may take minutes.
-//! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, `memo` saves repeated calls, and `schema`
-//!   compares its types with the contract's. These need the feature `wasm`.
+//! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, and `memo` saves repeated calls. These
+//!   need the feature `wasm`.
 //!
 //! # Guarantees
 //! - This crate holds no key. A callback gets a signature only from the [`signer`] that its caller passes in.
@@ -21,6 +22,7 @@
 //! The sandbox and its limits (`eigenshift-plugin`); which versions may run (`eigenshift-engine-authority`); fetching and activating
 //! them (`eigenshift-engine`).
 
+pub mod base;
 pub mod long_calls;
 #[cfg(feature = "wasm")]
 mod memo;
@@ -29,8 +31,6 @@ pub mod observed;
 pub mod payloads;
 #[cfg(feature = "wasm")]
 mod reader;
-#[cfg(feature = "wasm")]
-mod schema;
 pub mod shared_map;
 pub mod signer;
 pub mod triggers;
@@ -55,6 +55,7 @@ pub use eigenshift_types::logic::{Numbering, Subscription};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex, U256};
 use futures::FutureExt;
 
+use base::Binding;
 use shared_map::SharedState;
 use signer::{DryRunSigner, Signer};
 
@@ -137,6 +138,16 @@ pub trait Callbacks: Send + Sync + 'static {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError>;
+
+    /// How the task's contract binds an answer to its block. The two callbacks above must return [`Binding::message`].
+    async fn binding(&self, _: &Task) -> Result<Binding, CallError> {
+        Ok(Binding::Unbound)
+    }
+
+    /// The digest of a certified payload before [`Binding::message`]. Only logic with a binding needs it.
+    async fn unbound_digest(&self, _: &Task, _payload: &Bytes) -> Result<B256, ProcessError> {
+        Err(CallError::Unsupported.into())
+    }
 
     /// Rejects a transaction from the logic that this node must not sign. Native logic may send any transaction, because it is the
     /// operator's own program.
@@ -418,11 +429,12 @@ fn question_of(task: &Task) -> Question {
 
 /// Asks the logic for the response key and the digest of a certified payload.
 pub async fn of_certified(logic: &dyn Callbacks, task: &Task, payload: &Bytes) -> Result<AggregateKey, ProcessError> {
-    // Several operators sent this payload, and only the aggregator knows their ids and extensions, so placeholders are passed.
-    let operator_id = OperatorId::default();
-    let payload = payload.clone();
-    let response = PeerResponse { operator_id, payload, extension: Bytes::new() };
-    catch_panic(logic.on_leader_process_task_response(task, &response)).await
+    catch_panic(logic.on_leader_process_task_response(task, &certified_response(payload))).await
+}
+
+/// Several operators sent this payload, and only the aggregator knows their ids and extensions, so those are placeholders.
+fn certified_response(payload: &Bytes) -> PeerResponse {
+    PeerResponse { operator_id: OperatorId::default(), payload: payload.clone(), extension: Bytes::new() }
 }
 
 /// Awaits a callback and turns a panic of native logic into [`CallError::Trap`].

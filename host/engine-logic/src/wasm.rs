@@ -9,8 +9,9 @@ use eigenshift_chain::Chain;
 use eigenshift_chain::revert::{self, ContractErrors};
 use eigenshift_chain::source::SourceChain;
 use eigenshift_env::Clock;
-use eigenshift_plugin::base::{self, MAX_AGREED_BYTES};
+use eigenshift_plugin::base::MAX_AGREED_BYTES;
 use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
+use eigenshift_types::avs_base::Envelope;
 use eigenshift_types::logic::{
     AggregateKey, ApplicationSettings, BatchSettings, BudgetUse, CallError, Candidate, EventFilter, Observation,
     ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task,
@@ -20,6 +21,7 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Ser
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
+use super::base::{Binding, Contracts};
 use super::memo::{Key, Memo};
 use super::reader::Reader;
 use super::shared_map::{SharedState, Store};
@@ -27,7 +29,7 @@ use super::signer::Signer;
 use super::versions::ShadowLogic;
 use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
-    Timer, dry_run, is_slow, question_of, schema,
+    Timer, certified_response, dry_run, is_slow, question_of,
 };
 
 /// A task with a larger request is derived again, so that the remembered ones take little memory.
@@ -46,6 +48,7 @@ pub struct WasmCallbacks {
     /// Shadow runs do not pass the engine's queue.
     observe_permits: Semaphore,
     errors: ContractErrors,
+    contracts: Contracts,
     shared_map: Option<SharedState>,
     filters: OnceLock<Vec<EventFilter>>,
     plans: Memo<TriggerPlan>,
@@ -64,6 +67,7 @@ impl WasmCallbacks {
         let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
         let errors = ContractErrors::parse(plugin.contract_errors());
         Self {
+            contracts: Contracts::new(Arc::clone(&chain)),
             plugin,
             service,
             chain,
@@ -122,21 +126,32 @@ impl WasmCallbacks {
         block: BlockRef,
     ) -> Result<Option<String>, CallError> {
         let Some((base, question)) = self.plugin.base().zip(question) else { return Ok(None) };
-        schema::mismatch(&*self.chain, base.schema_hash, question, block).await
+        self.contracts.mismatch(base.schema_hash, question, block).await
     }
 
     /// A mismatch is retried, because an upgrade of the contract or of the plugin may end it.
     async fn check_schema(&self, request: &[u8], block: BlockRef) -> Result<(), CallError> {
-        self.schema_mismatch(base::origin(request), block).await?.map_or(Ok(()), |why| Err(CallError::Guest(why)))
+        self.schema_mismatch(origin(request), block).await?.map_or(Ok(()), |why| Err(CallError::Guest(why)))
+    }
+
+    async fn unbound_key(&self, task: &Task, response: &PeerResponse) -> Result<AggregateKey, ProcessError> {
+        let PeerResponse { operator_id, payload, extension } = response;
+        let key = self.task_key(task, &(operator_id, payload, extension));
+        self.digests.get_or_call(key, |_| true, self.plugin.on_leader_process_task_response(task, response)).await
     }
 
     /// Runs `on-task-request` before the task exists, under the index of the contract's question.
     async fn propose_response(&self, question: &Question) -> Result<Bytes, CallError> {
         let Question { request, service, reference_block, reference_time } = question.clone();
-        let index = base::origin(&request).map_or(0, |(_, index)| index);
+        let index = origin(&request).map_or(0, |(_, index)| index);
         let task = Task { index, request, service, reference_block, reference_time };
         Ok(self.plugin.on_task_request(&task, Arc::clone(&self.reader)).await?.pop().unwrap_or_default())
     }
+}
+
+/// The contract that has asked a task's question, and its index there.
+fn origin(request: &[u8]) -> Option<(Address, u32)> {
+    Envelope::decode(request).map(|envelope| (envelope.contract, envelope.question.index))
 }
 
 fn is_small_task(plan: &TriggerPlan) -> bool {
@@ -197,7 +212,12 @@ impl Callbacks for WasmCallbacks {
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
-        self.plugin.on_submit_task_to_leader(task, responses).await
+        let mut signables = self.plugin.on_submit_task_to_leader(task, responses).await?;
+        let binding = self.binding(task).await?;
+        for signable in &mut signables {
+            signable.digest = binding.message(signable.digest, task.reference_block);
+        }
+        Ok(signables)
     }
 
     async fn on_leader_process_task_response(
@@ -205,9 +225,16 @@ impl Callbacks for WasmCallbacks {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        let PeerResponse { operator_id, payload, extension } = response;
-        let key = self.task_key(task, &(operator_id, payload, extension));
-        self.digests.get_or_call(key, |_| true, self.plugin.on_leader_process_task_response(task, response)).await
+        let own = self.unbound_key(task, response).await?;
+        Ok(AggregateKey { digest: self.binding(task).await?.message(own.digest, task.reference_block), ..own })
+    }
+
+    async fn binding(&self, task: &Task) -> Result<Binding, CallError> {
+        if self.plugin.base().is_some() { self.contracts.binding(task).await } else { Ok(Binding::Unbound) }
+    }
+
+    async fn unbound_digest(&self, task: &Task, payload: &Bytes) -> Result<B256, ProcessError> {
+        Ok(self.unbound_key(task, &certified_response(payload)).await?.digest)
     }
 
     fn check_transaction(&self, transaction: &Transaction) -> Result<(), TransactionError> {

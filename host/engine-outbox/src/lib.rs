@@ -85,6 +85,17 @@ impl AllowedCall {
         Self { request: TransactionRequest::call(to, data), is_batch: true, min_gas: 0 }
     }
 
+    /// Wraps this call alone in its receiver's `submitBatch`. That reverts with the call's error, so it counts as a plain call.
+    #[must_use]
+    pub fn in_own_batch(mut self, statement: Statement, quorums: &[u8], proof: Bytes) -> Self {
+        self.request.data = statement.calldata(quorums, proof, vec![self.request.data]);
+        self
+    }
+
+    pub fn receiver(&self) -> Address {
+        self.request.to.unwrap_or_default()
+    }
+
     pub const fn calldata(&self) -> &Bytes {
         &self.request.data
     }

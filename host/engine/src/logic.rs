@@ -4,5 +4,5 @@
 pub use eigenshift_engine_logic::wasm;
 pub use eigenshift_engine_logic::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
-    Timer, observed, signer, state, versions,
+    Timer, base, observed, signer, state, versions,
 };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_chain::rewards;
 use eigenshift_consensus::Group;
+use eigenshift_engine::avs::confirmations::{self, ChoiceError};
 use eigenshift_engine::avs::start_block::{with_open_questions, with_reorg_margin};
 use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::logic::versions::BundleStore;
@@ -108,6 +109,16 @@ pub(crate) fn unusable_files(avs: &AvsId, why: &str) -> String {
     format!("the files of {avs} can no longer be used: {why}; repair the disk or free up space, then restart the node")
 }
 
+fn choice_failed(error: ChoiceError) -> NodeError {
+    match error {
+        ChoiceError::OutlastsDeadline => NodeError::Settings(
+            "the plugin's events must wait for finality, which takes longer than `deadline`: raise it, or set `confirmations` and accept \
+             answers from orphaned blocks",
+        ),
+        error => NodeError::Chain(format!("cannot choose `confirmations`: {error}")),
+    }
+}
+
 /// The AVS's logic, and the store with its other versions. Native logic has no such store.
 struct LoadedLogic {
     callbacks: Arc<dyn Callbacks>,
@@ -124,6 +135,7 @@ struct Entry<'a> {
     /// This and the following fields apply to a cluster that the node bootstraps.
     deadline: Deadline,
     takes_open_questions: bool,
+    chooses_confirmations: bool,
     publisher_threshold: u32,
 }
 
@@ -159,6 +171,7 @@ impl Start {
             cluster_settings: _,
             deadline,
             takes_open_questions,
+            chooses_confirmations,
             first_bundle,
             publisher_threshold,
             cluster_publisher_threshold,
@@ -229,6 +242,7 @@ impl Start {
             captured_head,
             deadline,
             takes_open_questions,
+            chooses_confirmations,
             publisher_threshold: cluster_publisher_threshold,
         };
         let record = self.enter_cluster(&applicant, callbacks.as_ref(), entry).await?;
@@ -308,8 +322,16 @@ impl Start {
         logic: &dyn Callbacks,
         entry: Entry<'_>,
     ) -> Result<Record, NodeError> {
-        let Entry { entrance, known, recovery, captured_head, deadline, takes_open_questions, publisher_threshold } =
-            entry;
+        let Entry {
+            entrance,
+            known,
+            recovery,
+            captured_head,
+            deadline,
+            takes_open_questions,
+            chooses_confirmations,
+            publisher_threshold,
+        } = entry;
         // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
         // contracts.
         let predecessor = known.as_ref().map(|previous| Predecessor { node: previous.node, guarded: previous.guarded });
@@ -337,17 +359,24 @@ impl Start {
                 if let Some(why) = threshold_problem(settings, publisher_threshold) {
                     return Err(NodeError::Settings(why));
                 }
+                let mut settings = settings.as_ref().clone();
+                let deadline_ms = deadline.millis(&settings);
+                if chooses_confirmations {
+                    let wait =
+                        confirmations::for_logic(applicant.chain, applicant.service.chain_id, logic, deadline_ms);
+                    settings.confirmations =
+                        self.unless_cancelled(wait.map(|wait| wait.map_err(choice_failed))).await?;
+                }
                 let mut start_block = *start_block;
                 if takes_open_questions {
                     let env = &self.node.env;
-                    let deadline_ms = deadline.millis(settings);
                     let search =
                         with_open_questions(env, applicant.chain, logic, applicant.service, deadline_ms, start_block);
                     start_block = self.unless_cancelled(search.map(Ok)).await?;
                 }
                 let margin = with_reorg_margin(applicant.chain, logic, start_block);
                 let start = StartOfLedger {
-                    settings: settings.as_ref().clone(),
+                    settings,
                     bundle_digest: logic.bundle_digest(),
                     start_block: self.unless_cancelled(margin.map(Ok)).await?,
                 };

@@ -58,6 +58,9 @@ pub struct AvsSetup {
     /// If true, a cluster that this node bootstraps starts before its start block, at the oldest question that
     /// `is-answered` reports as open. That needs a contract that assigns the task indexes, and is no `AvsBase`.
     pub takes_open_questions: bool,
+    /// If true, a cluster that this node bootstraps chooses its `confirmations`: it waits for finality if the logic answers events of a
+    /// contract that does not check the block's hash, or that has mirrors.
+    pub chooses_confirmations: bool,
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
     /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.
     pub first_bundle: Option<B256>,
@@ -120,6 +123,7 @@ impl AvsSetup {
             cluster_settings: None,
             deadline: Deadline::Default,
             takes_open_questions: false,
+            chooses_confirmations: false,
             first_bundle: None,
             publisher_threshold: 1,
             cluster_publisher_threshold: 1,

@@ -1,9 +1,9 @@
 //! What the host knows about a plugin that answers a contract on `AvsBase`.
 //!
 //! The generated bindings give such a plugin a schema that begins with [`QUESTION_FIELDS`]. If the contract states an
-//! `avsSchemaHash`, the schema ends with it, and the SDKs put it into their digests.
+//! `avsSchemaHash`, the schema ends with it, and digests cover it.
 
-use eigenshift_types::{Address, B256};
+use eigenshift_types::B256;
 
 pub use crate::inspect::EmbeddedSchema;
 use crate::inspect::Report;
@@ -18,6 +18,9 @@ pub const HASH_SEPARATOR: &str = " // ";
 /// An import without functions, with which `plugin build` makes agreement the default. It is not a custom section, because
 /// nodes of release 0.4 must refuse the plugin: they would sign at once.
 pub const AGREEMENT_IMPORT: &str = "eigenshift:agreement/needs-newer-node@0.1.0";
+/// An import without functions, with which `plugin build` leaves the contract's event, digest, calldata and `is-answered` to the host.
+/// Nodes of release 0.6 refuse it. It protects nobody from a publisher, who can leave it out.
+pub const HOSTED_IMPORT: &str = "eigenshift:avs-base/needs-newer-node@0.1.0";
 /// The longest response on which operators can agree. A task carries a copy from each of them.
 pub const MAX_AGREED_BYTES: u32 = 4096;
 
@@ -29,15 +32,22 @@ pub struct Base {
     pub fields: Option<String>,
     /// Whether operators agree on a response before they sign it.
     pub agrees: bool,
+    /// Whether the component has [`HOSTED_IMPORT`].
+    pub is_hosted: bool,
+    /// Whether the encoding of the contract's request begins with an offset.
+    pub(crate) has_dynamic_request: bool,
 }
 
 impl Base {
     /// None if `schema` is not that of a plugin on the base.
     pub(crate) fn of(schema: &str, report: &Report, manifest: &Manifest) -> Option<Self> {
-        schema.strip_prefix('(')?.starts_with(QUESTION_FIELDS).then(|| Self {
+        let types = schema.strip_prefix('(')?.strip_prefix(QUESTION_FIELDS)?;
+        Some(Self {
             schema_hash: split_hash(schema).1,
             fields: report.schema.as_ref().map(|schema| schema.fields.clone()),
             agrees: report.agrees(manifest),
+            is_hosted: report.is_hosted(),
+            has_dynamic_request: is_dynamic(types.split_once(" -> ").map_or(types, |(request, _)| request)),
         })
     }
 }
@@ -49,16 +59,22 @@ pub fn split_hash(schema: &str) -> (&str, B256) {
     split.unwrap_or((schema, B256::ZERO))
 }
 
-/// Returns the contract that has asked, and the question's index, from a task's request.
-#[must_use]
-pub fn origin(request: &[u8]) -> Option<(Address, u32)> {
-    let (words, _) = request.as_chunks::<32>();
-    // The encoding of a dynamic struct begins with its offset.
-    let [contract, index, ..] = words.strip_prefix(&[B256::with_last_byte(32).0]).unwrap_or(words) else { return None };
-    Some((Address::from_word(contract.into()), u32::from_be_bytes(*index.last_chunk()?)))
+/// `types` are canonical, so they have no field names.
+fn is_dynamic(types: &str) -> bool {
+    types.contains("[]") || types.split(['(', ',', '[', ')']).any(|name| matches!(name, "string" | "bytes"))
 }
 
 impl Report {
+    fn is_hosted(&self) -> bool {
+        self.imports.iter().any(|import| import.name == HOSTED_IMPORT)
+    }
+
+    /// Whether the plugin's results go on chain.
+    #[must_use]
+    pub fn submits(&self) -> bool {
+        self.is_hosted() || self.has_export("eigenshift:avs/task-submission")
+    }
+
     /// Whether the component has [`AGREEMENT_IMPORT`].
     #[must_use]
     pub fn agrees_by_default(&self) -> bool {
@@ -79,11 +95,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_origin_is_found_in_static_and_dynamic_requests() {
-        let contract = Address::repeat_byte(7);
-        let fields = [contract.into_word().0, B256::with_last_byte(32).0, [0; 32]].concat();
-        let dynamic = [B256::with_last_byte(32).as_slice(), &fields].concat();
-        assert_eq!([origin(&fields), origin(&dynamic)], [Some((contract, 32)); 2]);
-        assert_eq!(origin(&dynamic[..95]), None);
+    fn a_request_is_dynamic_if_any_nested_type_is() {
+        let dynamic = ["(string)", "(uint8,(bool,bytes))", "(bytes[2])", "((uint8,uint8)[])", "(uint8[][3])"];
+        assert_eq!(dynamic.map(is_dynamic), [true; 5]);
+        assert_eq!(["(bytes32)", "(uint8[3],(bytes4,address)[2])"].map(is_dynamic), [false; 2]);
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use alloy_sol_types::{SolEvent, sol};
-use eigenshift_chain::avs_base::{Answered, Asked, Question};
 use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::{Error, LogQuery};
+use eigenshift_types::avs_base::{Answered, Asked, Question};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
 

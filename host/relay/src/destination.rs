@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use eigenshift_chain::avs_base::Question;
 use eigenshift_chain::{Chain, EthereumOptions};
 use eigenshift_env::Env;
+use eigenshift_types::avs_base::Question;
 use eigenshift_types::{Address, B256, BlockRef, Bytes};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::disk::Lock;
@@ -11,6 +10,7 @@ use eigenshift_env::http::serve::serve;
 use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::Address;
+use eigenshift_types::avs_base::maxCallbackGasCall;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;

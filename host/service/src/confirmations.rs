@@ -1,11 +1,13 @@
 //! Compares the time that a question waits for its confirmations with the contract's response window.
 
+use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::{Chain, Error};
+use eigenshift_engine::logic::base::Binding;
 
 use crate::block_time::{BlockTime, rounded};
 
 /// Ethereum finalizes an epoch at once, so it and its rollups take between two and three epochs for a block.
-const MIN_EPOCH_FINALITY_MS: u64 = 64 * 12_000;
+pub const MIN_EPOCH_FINALITY_MS: u64 = 64 * 12_000;
 const MAX_EPOCH_FINALITY_MS: u64 = 96 * 12_000;
 /// The depth that nodes wait for on a chain that does not finalize blocks.
 const ASSUMED_FINAL_DEPTH: u64 = 128;
@@ -25,6 +27,23 @@ pub async fn delay_ms(chain: &dyn Chain, confirmations: Option<u64>, time: Optio
         Err(Error::NotFinalized | Error::Refused { .. }) => Some(time?.ms_of(ASSUMED_FINAL_DEPTH)),
         _ => None,
     }
+}
+
+/// Like [`delay_ms`], until the answer has arrived everywhere. With mirrors, the operators wait for the question's finality whatever
+/// `confirmations` are, and the relay then for the answer's.
+pub async fn answer_delay_ms(
+    chain: &dyn Chain,
+    chain_id: u64,
+    confirmations: Option<u64>,
+    binding: Binding,
+    time: Option<BlockTime>,
+) -> Option<u64> {
+    let own = delay_ms(chain, confirmations, time).await;
+    if binding != Binding::Finality || is_development_chain(chain_id) {
+        return own;
+    }
+    let finality = delay_ms(chain, None, time).await?;
+    Some(finality.max(own.unwrap_or(0)).saturating_add(finality))
 }
 
 /// Keeps the verdict from depending on where in its epoch the chain is.

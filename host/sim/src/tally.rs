@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use alloy_sol_types::SolCall;
 use eigenshift_chain::Chain;
-use eigenshift_chain::avs_base::countCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_engine::status::{MissCause, TallyStatus};
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::Settings;
 use eigenshift_node::{AvsSetup, Logic};
+use eigenshift_types::avs_base::countCall;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::limits::GWEI;

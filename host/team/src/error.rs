@@ -188,7 +188,9 @@ pub enum TeamError {
     ClusterOutdated(String),
     /// The cluster would wait longer for a question's confirmations than the contract accepts its answer. On Ethereum and its
     /// rollups, `"finalized"` takes 19 minutes or more.
-    #[error("{0}: lower `confirmations` under [cluster], or let the contract's `responseWindow()` return more")]
+    #[error(
+        "{0}: let the contract's `responseWindow()` return more, or lower `confirmations` under [cluster] if it checks the block's hash"
+    )]
     SlowConfirmations(String),
     /// `[contract]` names neither an artifact nor an address, so the launch stops after the checker.
     #[error(

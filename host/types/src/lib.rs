@@ -6,6 +6,7 @@
 //! - [`ids`]: identifiers. Each is a newtype, so that the compiler catches mix-ups.
 //! - [`amount`], [`duration`]: amounts of native currency and durations, in human-readable form.
 //! - [`block`]: blocks, contract events, and the data that identifies an AVS.
+//! - [`avs_base`]: the protocol of the base contract.
 //! - [`chain`]: headers, log filters, transaction requests and receipts.
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.
@@ -32,6 +33,7 @@
 //! Curve arithmetic (`eigenshift-bls`); commands and their rules (`eigenshift-ledger`).
 
 pub mod amount;
+pub mod avs_base;
 pub mod block;
 pub mod bundle;
 pub mod chain;

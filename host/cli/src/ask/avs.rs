@@ -3,11 +3,11 @@
 use std::fmt::Display;
 
 use alloy_sol_types::{SolCall, SolEvent, sol};
-use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::{Chain, Error, EthereumChain, LogFilter, TransactionRequest};
 use eigenshift_env::Env;
 use eigenshift_release::Descriptor;
+use eigenshift_types::avs_base::maxCallbackGasCall;
 use eigenshift_types::{Address, B256, EventLog};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use alloy_sol_types::sol;
-use eigenshift_chain::avs_base::{Answered, Asked, isAnsweredCall};
 use eigenshift_chain::{Chain, Error, Header, TransactionRequest};
 use eigenshift_engine::status::QuestionState;
 use eigenshift_service::diagnosis::{excerpt, title};
+use eigenshift_types::avs_base::{Answered, Asked, isAnsweredCall};
 use eigenshift_types::{Amount, B256, Bytes, EventLog, U256, keccak256};
 use serde::Deserialize;
 

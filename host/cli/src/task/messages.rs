@@ -10,6 +10,7 @@ use eigenshift_engine::results::{ResultCertificate, TaskResult};
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Manifest, Plugin, TenantOptions, files};
 use eigenshift_service::join::one_line;
+use eigenshift_types::avs_base::bind;
 use eigenshift_types::logic::{PeerResponse, ProcessError, Task};
 use eigenshift_types::{AvsId, B256, Bytes, OperatorId, Service, U256, keccak256};
 use tokio::task::block_in_place;
@@ -92,9 +93,14 @@ fn response(certificate: &ResultCertificate) -> PeerResponse {
     PeerResponse { operator_id: OperatorId::default(), payload: certificate.payload.clone(), extension: Bytes::new() }
 }
 
+/// For an `AvsBase`, operators bind the plugin's digest to the task's block.
+fn is_signed(digest: B256, task: &Task, certificate: &ResultCertificate) -> bool {
+    [digest, bind(digest, task.reference_block.hash)].contains(&certificate.message)
+}
+
 async fn check_payload(plugin: &Plugin, task: &Task, certificate: &ResultCertificate) -> Result<(), ResultFileError> {
     let why = match plugin.on_leader_process_task_response(task, &response(certificate)).await {
-        Ok(derived) if derived.digest != certificate.message => format!("its message is {}", derived.digest),
+        Ok(derived) if !is_signed(derived.digest, task, certificate) => format!("its message is {}", derived.digest),
         Ok(derived) if derived.task_index != task.index => format!("it is for task {}", derived.task_index),
         Ok(derived) if derived.key != certificate.key => format!("it is for key {}", derived.key),
         Ok(_) => return Ok(()),
@@ -112,7 +118,7 @@ async fn check_request(plugin: &Plugin, task: &Task, certificate: &ResultCertifi
     for word in 0..task.request.len().div_ceil(WORD_BYTES).max(1) {
         let altered = Task { request: alter(&task.request, word), ..task.clone() };
         match plugin.on_leader_process_task_response(&altered, &response).await {
-            Ok(derived) if derived.digest == certificate.message => return Err(unproven()),
+            Ok(derived) if is_signed(derived.digest, task, certificate) => return Err(unproven()),
             // The SDKs' code for a request that they cannot decode, which says nothing about the digest.
             Err(ProcessError::Rejected { code, .. }) if code == "invalid-task" => {}
             Err(ProcessError::Call(error)) => return Err(unusable(error)),

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, SolEvent, SolValue};
-use eigenshift_chain::avs_base::{Asked, answerCall};
 use eigenshift_chain::ethereum::anvil::{development_wallet, fund};
 use eigenshift_chain::{Chain, Wallet};
 use eigenshift_engine::status::BundlesStatus;
@@ -15,6 +14,7 @@ use eigenshift_node::local::setup;
 use eigenshift_testing::nodes::{Anvil, Mining, Testbed};
 use eigenshift_testing::process::{Finished, Running, finish};
 use eigenshift_testing::wait::STEP_TIMEOUT;
+use eigenshift_types::avs_base::{Asked, answerCall};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -9,7 +9,6 @@ use std::sync::mpsc;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
-use eigenshift_chain::avs_base::{Answered, Asked, Question, answerCall};
 use eigenshift_chain::batch::submitBatchCall;
 use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil::development_wallet;
@@ -22,6 +21,7 @@ use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::setup::webhook_modules;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{root, targets};
+use eigenshift_types::avs_base::{Answered, Asked, Question, answerCall};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;

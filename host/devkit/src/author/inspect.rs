@@ -72,11 +72,6 @@ pub fn show_component(
     Ok(())
 }
 
-const SUBMISSION_INTERFACE: &str = "eigenshift:avs/task-submission@";
-
-/// The interfaces whose functions return transactions.
-const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", SUBMISSION_INTERFACE];
-
 /// Prints whether the plugin observes, and which transactions it may send. Warns of limits that it cannot reach.
 pub fn print_effects(report: &Report, manifest: &Manifest) {
     for conflict in conflicts(manifest, &Deployment::default()) {
@@ -99,7 +94,7 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
     if let Err(error) = report.check_fold(manifest) {
         println!("  shared state: the bundle is refused: {error}");
     }
-    let submits = report.exports.iter().any(|export| export.name.starts_with(SUBMISSION_INTERFACE));
+    let submits = report.submits();
     match manifest.batch {
         Some(batch) if submits => println!(
             "  batches: at most {} answers in one call of submitBatch; an answer waits {}",
@@ -113,8 +108,7 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
         }
         None => {}
     }
-    let sends = |export: &Interface| TRANSACTION_INTERFACES.iter().any(|interface| export.name.starts_with(interface));
-    if manifest.transactions.is_empty() || !report.exports.iter().any(sends) {
+    if manifest.transactions.is_empty() || !(submits || report.has_export("eigenshift:avs/task-source")) {
         println!("  transactions: none");
         return;
     }

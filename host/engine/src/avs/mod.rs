@@ -4,7 +4,7 @@
 //! - this file: [`AvsHandle`].
 //! - `options`: what a start needs. `host`: resources that all AVSs on a host share. `open`: opens the files, and builds the context.
 //! - `start`: wires up the components. `intents`: connects the outbox. `loops`: starts them, and `old_ledger` holds some back.
-//! - [`start_block`]: where a new cluster starts to read events.
+//! - [`start_block`], [`confirmations`]: where a new cluster starts to read events, and how long it waits for them.
 //! - `leader_requests`: requests that only the leader can serve. `serve`: other members' requests to this node.
 //! - `applications`: what the application listener asks of the AVS.
 //! - `repeats`: refuses an idempotency key that is repeated with another payload.
@@ -24,6 +24,7 @@
 
 mod applications;
 pub mod captured;
+pub mod confirmations;
 mod costs;
 mod demand;
 mod examiner;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::source::search::header;
@@ -11,6 +10,7 @@ use eigenshift_engine_logic::{Callbacks, catch_panic};
 use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_env::Env;
 use eigenshift_types::Service;
+use eigenshift_types::avs_base::maxCallbackGasCall;
 use eigenshift_types::logic::{CallError, NewTask, Task, Trigger, TriggerPlan};
 
 use super::succession::first_without_repeated_slot;

@@ -9,7 +9,7 @@ use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -141,6 +141,9 @@ pub(crate) struct BatchEntry {
     pub task: TaskId,
     /// The digests of its certified responses, as the AVS's logic derives them.
     pub digests: Vec<B256>,
+    /// See [`Entry::final_for`](eigenshift_engine_authority::batch::Entry::final_for). Release 0.6 ignores it, and then lacks the digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_for: Option<Address>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,6 +27,10 @@ pub(crate) enum StepError {
     FutureBlock(BlockRef),
     #[error("the final block is not known")]
     UnknownFinalBlock,
+    #[error(
+        "the contract logs its certificates for mirrors, so the answer waits until block {0} is final: set `confirmations = \"finalized\"`"
+    )]
+    AwaitsFinality(BlockRef),
     #[error(transparent)]
     Plugin(#[from] CallError),
     #[error("the active bundle is not loaded here yet")]
@@ -55,7 +59,9 @@ impl From<StepError> for RequestError {
     fn from(error: StepError) -> Self {
         use StepError as E;
         let dependency = match &error {
-            E::Chain(_) | E::UnknownBlock(_) | E::FutureBlock(_) | E::UnknownFinalBlock => Dependency::Chain,
+            E::Chain(_) | E::UnknownBlock(_) | E::FutureBlock(_) | E::UnknownFinalBlock | E::AwaitsFinality(_) => {
+                Dependency::Chain
+            }
             E::Plugin(_) | E::Payload(_) | E::ActiveBundleNotLoaded | E::BundleNotLoaded => Dependency::Plugin,
             E::Pool(_) | E::Job(_) => Dependency::Disk,
             E::CertificateMismatch | E::NoSettings | E::Ledger(_) => Dependency::Cluster,
@@ -75,7 +81,9 @@ impl Failure for StepError {
     fn label(&self) -> &'static str {
         match self {
             Self::Chain(_) => "chain",
-            Self::UnknownBlock(_) | Self::FutureBlock(_) | Self::UnknownFinalBlock => "unknown-block",
+            Self::UnknownBlock(_) | Self::FutureBlock(_) | Self::UnknownFinalBlock | Self::AwaitsFinality(_) => {
+                "unknown-block"
+            }
             Self::Plugin(error) | Self::Payload(ProcessError::Call(error)) => error.code(),
             Self::ActiveBundleNotLoaded | Self::BundleNotLoaded => "bundle-not-loaded",
             Self::Payload(ProcessError::Rejected { .. }) | Self::CertificateMismatch => "certificate",
@@ -101,6 +109,8 @@ pub(crate) enum SubmitError {
     /// This node's operator does not allow the transaction. Another member may send it.
     #[error(transparent)]
     Policy(TransactionError),
+    #[error("there is no finality certificate yet: {0}")]
+    NoFinalityCertificate(String),
     #[error("the task's bundle does not submit results")]
     SubmitsNothing,
     #[error("no transaction intent is recorded")]
@@ -127,7 +137,7 @@ impl Failure for SubmitError {
             Self::Step(error) => error.label(),
             Self::Intent(IntentError::Chain(_) | IntentError::TooMuchGas(_)) => "chain",
             Self::Intent(IntentError::Payment(_)) => "payment",
-            Self::Intent(IntentError::Ledger(_)) => "cluster",
+            Self::Intent(IntentError::Ledger(_)) | Self::NoFinalityCertificate(_) => "cluster",
             Self::Policy(_) => "policy",
             Self::SubmitsNothing | Self::NoIntent | Self::NoCall => "internal",
         }

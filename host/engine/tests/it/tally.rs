@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alloy_sol_types::{SolCall, SolEvent};
 use async_trait::async_trait;
-use eigenshift_chain::avs_base::{
-    Answered, Asked, Question, countCall, isAnsweredCall, maxCallbackGasCall, responseWindowCall,
-};
 use eigenshift_chain::calls::{simulateCall, simulateReturn};
 use eigenshift_chain::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
 use eigenshift_engine::count_questions;
 use eigenshift_engine::status::TallyStatus;
 use eigenshift_testing::ledger::block;
+use eigenshift_types::avs_base::{
+    Answered, Asked, Question, countCall, isAnsweredCall, maxCallbackGasCall, responseWindowCall,
+};
 use eigenshift_types::{Address, B256, Bytes, EventLog, U256};
 use tokio::sync::watch;
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use alloy_sol_types::{SolEvent, SolValue};
-use eigenshift_chain::avs_base::Asked;
 use eigenshift_engine::AvsHandle;
 use eigenshift_engine::status::{MissCause, TallyStatus};
 use eigenshift_ledger::{Settings, State};
@@ -15,6 +14,7 @@ use eigenshift_testing::cluster::rounds::{deploy, publisher, wait_active};
 use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until, wait};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing::wait::Wait;
+use eigenshift_types::avs_base::Asked;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, Bundle, U256};
 

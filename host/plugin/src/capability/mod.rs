@@ -30,6 +30,7 @@ use std::fmt;
 use eigenshift_types::{Amount, CollectTree, U256};
 use wasmtime::component::{HasSelf, Linker};
 
+use crate::base::{AGREEMENT_IMPORT, HOSTED_IMPORT};
 use crate::error::LoadError;
 use crate::inspect::{Interface, Report};
 use crate::manifest::{Import, Manifest, Receiver, TransactionRule};
@@ -154,7 +155,7 @@ fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grant
     let Some((interface, version)) = name.split_once('@') else { return Verdict::Unknown };
     let (verdict, host_version) = match interface {
         "eigenshift:avs/types" => (Verdict::Types, AVS_VERSION),
-        _ if name == crate::base::AGREEMENT_IMPORT => return Verdict::Types,
+        _ if [AGREEMENT_IMPORT, HOSTED_IMPORT].contains(&name.as_str()) => return Verdict::Types,
         // A component that reads only source chains imports this interface for its types.
         "eigenshift:avs/chain" if functions.is_empty() => (Verdict::Types, AVS_VERSION),
         "eigenshift:avs/chain" => (granted(Import::Chain), AVS_VERSION),
@@ -178,7 +179,7 @@ fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grant
 impl Report {
     #[must_use]
     pub fn exports_observer(&self) -> bool {
-        self.exports.iter().any(|export| export.name.starts_with("eigenshift:observation/observer@"))
+        self.has_export("eigenshift:observation/observer")
     }
 
     /// Refuses a bundle that has the `[observe]` table without the `observer` export, or the reverse.

@@ -66,8 +66,6 @@ pub struct Report {
     pub(crate) is_go: bool,
     pub(crate) contract_errors: String,
     pub schema: Option<EmbeddedSchema>,
-    /// The index that a further type of the outermost component would get.
-    pub next_type_index: u32,
     tally: Tally,
 }
 
@@ -75,6 +73,12 @@ impl Report {
     #[must_use]
     pub fn count(&self, limit: Limit) -> u64 {
         self.tally.get(limit)
+    }
+
+    /// Whether the component exports any version of an interface, such as `eigenshift:avs/rotation`.
+    #[must_use]
+    pub fn has_export(&self, interface: &str) -> bool {
+        self.exports.iter().any(|export| export.name.split_once('@').is_some_and(|(name, _)| name == interface))
     }
 }
 
@@ -162,7 +166,6 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         is_go: pass.is_go,
         contract_errors: pass.contract_errors,
         schema: pass.schema,
-        next_type_index: types.as_ref().component_type_count(),
         tally: pass.tally,
     })
 }

@@ -1,28 +1,30 @@
 //! A loaded plugin: one method for each callback.
 //!
+//! - `protocol`: the callbacks around the work: triggers, digests and submissions. `hosted`: their rules for an `AvsBase`.
 //! - `convert`: converts between the host's types and those of the WIT package.
 //! - `bounds`: checks the sizes and shapes of what plugins return.
 //! - `step`: the budget of a step of shared state.
 
 mod bounds;
 mod convert;
+mod hosted;
+mod protocol;
 mod step;
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bounds::{MAX_FILTERS, MAX_URL_BYTES, bad_output, bytes, check_limit, key, payload, rejection_code, word};
+use bounds::{MAX_URL_BYTES, bad_output, bytes, check_limit, payload};
 pub(crate) use convert::from_task;
 use convert::{
-    decision, directory_error, filter, from_candidate, from_certificate, from_observation, from_question, from_service,
-    from_trigger, plan, signables, source_error, submission_error, task_error,
+    directory_error, from_candidate, from_observation, from_question, from_service, plan, source_error, task_error,
 };
+use eigenshift_env::cache::Cache;
 use eigenshift_state::Draft;
 use eigenshift_types::logic::{
-    AggregateKey, BudgetUse, CallError, Candidate, Descriptor, EventFilter, Observation, ObserveSettings, PeerResponse,
-    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
-    Trigger, TriggerPlan, Usage, UsageTotals,
+    BudgetUse, CallError, Candidate, Descriptor, Observation, ObserveSettings, Question, Task, Transaction,
+    TransactionError, TriggerPlan, Usage, UsageTotals,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 use futures::FutureExt;
@@ -58,6 +60,8 @@ struct Loaded {
     program: Program,
     /// Only says which interfaces exist: each call uses those of the code that is then in memory.
     exports: Exports,
+    /// The contracts that a hosted plugin has listed for a service.
+    listed: Cache<Service, Vec<Address>, 1>,
 }
 
 /// A loaded bundle. Cheap to clone. Its code is freed with the last clone and the last running call.
@@ -150,6 +154,7 @@ macro_rules! invoke {
         })
     }};
 }
+use invoke;
 
 /// The methods of an interface that the component does not export return [`CallError::Unsupported`].
 impl Plugin {
@@ -162,7 +167,16 @@ impl Plugin {
         program: Program,
         exports: Exports,
     ) -> Self {
-        Self(Arc::new(Loaded { digest, manifest, descriptor, base, origin, program, exports }))
+        Self(Arc::new(Loaded {
+            digest,
+            manifest,
+            descriptor,
+            base,
+            origin,
+            program,
+            exports,
+            listed: Cache::default(),
+        }))
     }
 
     /// The bundle's digest.
@@ -186,6 +200,11 @@ impl Plugin {
     #[must_use]
     pub fn base(&self) -> Option<&Base> {
         self.0.base.as_ref()
+    }
+
+    /// None unless the host speaks to the contract in the plugin's place.
+    fn hosted(&self) -> Option<&Base> {
+        self.base().filter(|base| base.is_hosted)
     }
 
     /// Whether operators agree on the result of [`Plugin::on_task_request`] before they sign it. It then returns one response of
@@ -260,10 +279,10 @@ impl Plugin {
         self.0.exports.chain_events.is_some()
     }
 
-    /// Whether the plugin encodes the transactions that submit task results ([`Plugin::submit`], [`Plugin::is_answered`]).
+    /// Whether there are transactions that submit task results ([`Plugin::submit`], [`Plugin::is_answered`]).
     #[must_use]
     pub fn has_task_submission(&self) -> bool {
-        self.0.exports.submission.is_some()
+        self.0.exports.submission.is_some() || self.hosted().is_some()
     }
 
     /// Whether the plugin chooses the next leader or aggregator ([`Plugin::next`]).
@@ -383,83 +402,6 @@ impl Plugin {
         self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
 
-    /// Turns the responses into what the operator signs. The response keys are unique, and there are at most `keys_per_task` of them.
-    /// Deterministic across nodes.
-    #[eigenshift_env::boxed]
-    pub async fn on_submit_task_to_leader(&self, task: &Task, responses: &[Bytes]) -> Result<Vec<Signable>, CallError> {
-        let argument = from_task(task);
-        let responses: Vec<Vec<u8>> = responses.iter().map(|response| response.to_vec()).collect();
-        let callback = task_callback("on-submit-task-to-leader", task, AllowedImports::ManifestConfig);
-        let formatter = self.formatter(&callback);
-        let items = invoke!(self, lifecycle, callback, |guest, store| guest
-            .call_on_submit_task_to_leader(store, &argument, &responses))
-        .await?;
-        let items = items.map_err(|error| task_error(error, &formatter))?;
-        signables(items, self.0.program.limits.keys_per_task, self.redactor())
-    }
-
-    /// Checks another operator's response, and returns the response key and digest that it counts towards.
-    /// Deterministic across nodes. The caller must check that the returned task index matches the task. A failure of
-    /// the call itself ([`ProcessError::Call`]) says nothing about the response.
-    #[eigenshift_env::boxed]
-    pub async fn on_leader_process_task_response(
-        &self,
-        task: &Task,
-        response: &PeerResponse,
-    ) -> Result<AggregateKey, ProcessError> {
-        let argument = from_task(task);
-        let response = wit_lifecycle::PeerResponse {
-            operator_id: response.operator_id.0.to_vec(),
-            payload: response.payload.to_vec(),
-            extension: response.extension.to_vec(),
-        };
-        let callback = task_callback("on-leader-process-task-response", task, AllowedImports::ManifestConfig);
-        let verdict = invoke!(self, lifecycle, callback, |guest, store| guest
-            .call_on_leader_process_task_response(store, &argument, &response))
-        .await?;
-        let aggregate_key = verdict.map_err(|rejection| ProcessError::Rejected {
-            code: rejection_code(rejection.code, self.redactor()),
-            message: self.redactor().text(&rejection.message),
-        })?;
-        Ok(AggregateKey {
-            task_index: aggregate_key.task_index,
-            key: key(aggregate_key.key)?,
-            digest: word("a digest", &aggregate_key.digest)?,
-        })
-    }
-
-    /// Returns the contract events that create tasks: at most 64 filters with at most 64 topics each.
-    #[eigenshift_env::boxed]
-    pub async fn event_filters(&self, service: &Service) -> Result<Vec<EventFilter>, CallError> {
-        let argument = from_service(service);
-        let callback = callback("event-filters", Some(service), None, AllowedImports::OperatorConfig);
-        let filters =
-            invoke!(self, source, callback, |guest, store| guest.call_event_filters(store, &argument)).await?;
-        check_limit("event filters", filters.len(), MAX_FILTERS)?;
-        filters.into_iter().map(filter).collect()
-    }
-
-    /// Decides what the leader does about a trigger. Chain reads see `block`.
-    #[eigenshift_env::boxed]
-    pub async fn on_trigger(
-        &self,
-        service: &Service,
-        block: BlockRef,
-        trigger: &Trigger,
-        chain: Arc<dyn ChainReader>,
-    ) -> Result<TriggerPlan, CallError> {
-        let argument = from_service(service);
-        let at = from_block(&block);
-        let trigger = from_trigger(trigger);
-        let callback = callback("on-trigger", Some(service), None, AllowedImports::Chain(chain, block));
-        let formatter = self.formatter(&callback);
-        let plan_result = invoke!(self, source, callback, |guest, store| guest
-            .call_on_trigger(store, &argument, &at, &trigger))
-        .await?;
-        let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
-        plan(plan_result, self.0.program.limits.keys_per_task, self.redactor())
-    }
-
     /// Decides what the leader does about an event of a source chain. Reads of the AVS's chain see `block`, and reads of source chains
     /// see their anchors for it. The caller must refuse a plan that sends a transaction or has a task index.
     #[eigenshift_env::boxed]
@@ -481,50 +423,6 @@ impl Plugin {
         .await?;
         let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
         plan(plan_result, self.0.program.limits.keys_per_task, self.redactor())
-    }
-
-    /// Decides whether the certificates suffice to submit the task's result, and encodes the transaction. `is_final` is true for the last
-    /// call before the task expires. Chain reads see `block`, the newest one.
-    #[eigenshift_env::boxed]
-    pub async fn submit(
-        &self,
-        task: &Task,
-        certificates: &[SubmissionCertificate],
-        is_final: bool,
-        block: BlockRef,
-        chain: Arc<dyn ChainReader>,
-    ) -> Result<SubmissionDecision, CallError> {
-        let argument = from_task(task);
-        let at = from_block(&block);
-        let certificates: Vec<_> = certificates.iter().map(from_certificate).collect();
-        let callback = task_callback("submit", task, AllowedImports::Chain(chain, block));
-        let formatter = self.formatter(&callback);
-        let decision_result = invoke!(self, submission, callback, |guest, store| guest.call_submit(
-            store,
-            &argument,
-            &certificates,
-            is_final,
-            &at
-        ))
-        .await?;
-        decision(decision_result.map_err(|error| submission_error(error, &formatter))?, self.redactor())
-    }
-
-    /// Returns whether the contract already has the task's result at `block`.
-    #[eigenshift_env::boxed]
-    pub async fn is_answered(
-        &self,
-        task: &Task,
-        block: BlockRef,
-        chain: Arc<dyn ChainReader>,
-    ) -> Result<bool, CallError> {
-        let argument = from_task(task);
-        let at = from_block(&block);
-        let callback = task_callback("is-answered", task, AllowedImports::Chain(chain, block));
-        let formatter = self.formatter(&callback);
-        invoke!(self, submission, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
-            .await?
-            .map_err(|error| submission_error(error, &formatter))
     }
 
     /// Chooses the next leader or aggregator and returns its index in `candidates`. These must be sorted by operator

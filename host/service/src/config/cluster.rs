@@ -62,7 +62,8 @@ pub struct ClusterConfig {
     /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. If set to
     /// `"finalized"`, the node waits for the chain's finality, about 13 minutes on Ethereum. If a later reorg drops an event or the
     /// transaction that answered it, the event is processed again.
-    /// Default: `0`.
+    /// Default: `"finalized"` if the plugin answers events of a contract that does not check the block's hash, or that has mirrors. For
+    /// any other `AvsBase`, 4 seconds of blocks and at least 2. Without events, and on a development chain, `0`.
     /// Example: `confirmations = 3`
     confirmations: Option<Confirmations>,
     /// Distance of a task's reference block from the newest block, in blocks, at most 10000. All operators read the
@@ -312,6 +313,19 @@ impl ClusterConfig {
     pub fn for_chain(mut self, block_time: Option<BlockTime>) -> Self {
         let default = Settings::new(Address::ZERO).reassign_grace;
         self.reassign_grace = self.reassign_grace.or(block_time.map(|time| time.reassign_grace().max(default)));
+        self
+    }
+
+    /// Whether the section sets `confirmations`. Otherwise the bootstrap node chooses them for its plugin.
+    #[must_use]
+    pub const fn has_confirmations(&self) -> bool {
+        self.confirmations.is_some()
+    }
+
+    /// Sets `confirmations` if the section omits them. `None` stands for `"finalized"`.
+    #[must_use]
+    pub fn or_confirmations(mut self, blocks: Option<u64>) -> Self {
+        self.confirmations.get_or_insert(Confirmations(blocks));
         self
     }
 

@@ -1,9 +1,9 @@
 //! Checks an AVS's chain: its endpoints, the counts of its blocks, the operator's registration and stake, and the sender.
 
 use eigenshift_chain::Chain;
-use eigenshift_chain::avs_base::responseWindowCall;
 use eigenshift_chain::networks::Network;
 use eigenshift_ledger::Settings;
+use eigenshift_types::avs_base::responseWindowCall;
 use eigenshift_types::{Address, Amount};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};

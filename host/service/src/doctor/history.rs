@@ -1,12 +1,12 @@
 //! Checks whether the endpoints keep what an old question needs: its logs, and any state that the plugin reads. Also checks the logs
 //! that the next step needs, and whether nodes can count the contract's questions.
 
-use eigenshift_chain::avs_base::maxCallbackGasCall;
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::registry::history::has_state;
 use eigenshift_chain::registry::table;
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_ledger::Settings;
+use eigenshift_types::avs_base::maxCallbackGasCall;
 use eigenshift_types::{Address, B256, BlockRef, Registry};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};

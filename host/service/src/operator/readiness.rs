@@ -143,10 +143,7 @@ impl Operator {
 
     /// Whether the node will pay for gas: it can aggregate, and its plugin submits results. A plugin that cannot be read is assumed to.
     pub(crate) fn sends_transactions(&self) -> bool {
-        let submits = || {
-            let component = inspect(self.avs.bundle().ok()?.component()).ok()?;
-            Some(component.exports.iter().any(|export| export.name.starts_with("eigenshift:avs/task-submission@")))
-        };
+        let submits = || Some(inspect(self.avs.bundle().ok()?.component()).ok()?.submits());
         self.url != OUTBOUND_HTTP_URL && tokio::task::block_in_place(submits).unwrap_or(true)
     }
 

@@ -5,9 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::ClusterConfig;
 use async_trait::async_trait;
 use eigenshift_chain::{Chain, Endpoints, EthereumChain};
+use eigenshift_engine::avs::confirmations::for_contract;
 use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::logic::base::Binding;
 use eigenshift_engine::settings::ContractTerms;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
@@ -199,10 +202,14 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
     setup.min_threshold = avs.cluster.as_ref().and_then(|cluster| cluster.lowest_threshold());
-    let successor = avs.cluster.clone().map(|cluster| cluster.for_chain(BlockTime::of_network(avs.chain_id)));
+    // A successor has these confirmations only if its terms are reset, and is planned before the plugin is loaded.
+    let wait = for_contract(avs.chain_id, Binding::Unbound);
+    let block_time = BlockTime::of_network(avs.chain_id);
+    let successor = avs.cluster.clone().map(|cluster| cluster.for_chain(block_time).or_confirmations(wait));
     setup.cluster_settings = successor.and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.new_deadline()).unwrap_or_default();
     setup.takes_open_questions = avs.cluster.as_ref().is_none_or(|cluster| cluster.start_block.is_none());
+    setup.chooses_confirmations = !avs.cluster.as_ref().is_some_and(ClusterConfig::has_confirmations);
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     setup.first_bundle = avs.first_bundle;

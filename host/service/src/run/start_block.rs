@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use alloy_primitives::Address;
 use alloy_sol_types::SolEvent;
-use eigenshift_chain::avs_base::{Answered, Asked, countCall, maxCallbackGasCall};
 use eigenshift_chain::calls::try_call;
 use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::source::search::header;
@@ -18,6 +17,7 @@ use eigenshift_env::Env;
 use eigenshift_plugin::Manifest;
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_plugin::manifest::Trigger;
+use eigenshift_types::avs_base::{Answered, Asked, countCall, maxCallbackGasCall};
 use eigenshift_types::{Bundle, EventLog};
 
 use crate::config::AvsConfig;
@@ -61,8 +61,7 @@ pub(super) async fn choose(
 }
 
 fn has_is_answered(bundle: &Bundle) -> bool {
-    inspect(bundle.component())
-        .is_ok_and(|report| report.exports.iter().any(|export| export.name.contains("/task-submission@")))
+    inspect(bundle.component()).is_ok_and(|report| report.submits())
 }
 
 /// The lowest start block at which `triggers` replay only the questions of `contract`. Other work may send transactions
@@ -167,9 +166,9 @@ mod tests {
     use alloy_primitives::B256;
     use alloy_primitives::{Bytes, U256};
     use async_trait::async_trait;
-    use eigenshift_chain::avs_base::Question;
     use eigenshift_chain::{Receipt, SignedTransaction, Signer, TransactionRequest};
     use eigenshift_types::BlockRef;
+    use eigenshift_types::avs_base::Question;
     use futures::executor::block_on;
     use tokio::sync::watch;
 

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-use eigenshift_chain::networks::Network;
 use eigenshift_config::toml::from_str;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
 use toml::{Table, Value};
@@ -15,12 +14,8 @@ use crate::TeamError;
 
 const HEADING: &str = "# The launch file, which the `eigenshift team` commands read. Keep it under version control.\n";
 
-const MIN_CONFIRMATIONS: u64 = 2;
-/// The least time that the confirmations last. It is far below the 26 seconds for which a full node keeps Base's state.
-const MIN_CONFIRMATION_MS: u64 = 4_000;
-
 /// The keys in their order, each with its comment. Other keys follow them.
-const KEYS: [(&str, &str); 16] = [
+const KEYS: [(&str, &str); 15] = [
     ("id", "The AVS's name."),
     ("chain-id", "The chain of your contract."),
     ("owner", "Owns every contract. EigenLayer knows the AVS by this address."),
@@ -33,7 +28,6 @@ const KEYS: [(&str, &str); 16] = [
         "contract.arguments",
         "For its constructor. $checker stands for the checker, and $owner or $sender for the owner.",
     ),
-    ("cluster.confirmations", "Operators wait this many blocks after a question."),
     ("eigenlayer.chain-id", "The chain where operators stake."),
     ("eigenlayer.metadata-url", "Describes the AVS in EigenLayer's app."),
     ("eigenlayer.strategies", "The staked assets that count."),
@@ -56,7 +50,6 @@ impl Draft {
             let mut draft = Self { keys: Table::new(), is_built_in: true };
             draft.set("chain-id", i64::from(chain_id));
             draft.set("registry-kind", "operator-set");
-            draft.set("cluster.confirmations", confirmations(chain_id));
             draft.set("eigenlayer.chain-id", i64::from(source_id));
             return Ok(draft);
         }
@@ -134,11 +127,6 @@ impl Draft {
     }
 }
 
-fn confirmations(chain_id: u32) -> i64 {
-    let blocks = Network::of(chain_id.into()).block_ms.and_then(|ms| MIN_CONFIRMATION_MS.checked_div(ms));
-    i64::try_from(blocks.unwrap_or(0).max(MIN_CONFIRMATIONS)).unwrap_or(i64::MAX)
-}
-
 fn entries(prefix: &str, table: &Table) -> String {
     let mut lines = Vec::new();
     for (key, value) in table {
@@ -178,14 +166,6 @@ mod tests {
             assert_eq!(draft.write(&folder.path().join("launch.toml")).unwrap().chain_id, u64::from(chain_id));
         }
         assert_eq!(Draft::of_network("bsae").unwrap_err().code(), "init-unknown-network");
-    }
-
-    #[test]
-    fn a_faster_network_gets_more_confirmations() {
-        for (name, blocks) in [("ethereum", 2), ("sepolia", 2), ("base", 20), ("base-sepolia", 20)] {
-            let draft = Draft::of_network(name).unwrap();
-            assert_eq!(draft.get("cluster.confirmations"), Some(&Value::Integer(blocks)), "{name}");
-        }
     }
 
     #[test]

@@ -123,13 +123,13 @@ pub async fn check(team: &Team, delivery: &Delivery) -> Result<Checked, TeamErro
         let is_new = !contract.exists() || lock.service_manager != Some(contract.address);
         let cluster = check_contract(team, &steps, contract.address, state.checker.address, is_new).await?;
         let time = BlockTime::read(&team.chain).await;
-        match blocks::check_confirmations(team, &steps, contract.address, &cluster, time).await {
-            // A running cluster may have other settings than the file, and its team must still be able to add operators.
-            Err(error @ TeamError::SlowConfirmations(_)) if !is_new => (team.progress)(&format!("# warning: {error}")),
-            checked => checked?,
-        }
-        if let Some(time) = time {
-            for remark in blocks::remarks(&cluster, time) {
+        if let Some(wait) = blocks::Wait::read(team, &steps, contract.address, &cluster).await? {
+            match wait.check(team, time).await {
+                // A running cluster may have other settings than the file, and its team must still be able to add operators.
+                Err(error) if !is_new => (team.progress)(&format!("# warning: {error}")),
+                checked => checked?,
+            }
+            for remark in time.iter().flat_map(|time| wait.remarks(*time)) {
                 (team.progress)(&format!("# {remark}"));
             }
         }

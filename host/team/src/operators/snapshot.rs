@@ -9,10 +9,13 @@ use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::registry::{self, MAX_OPERATORS};
 use eigenshift_chain::{Chain, Error, EthereumChain, Header};
+use eigenshift_engine::avs::confirmations::for_contract;
+use eigenshift_engine::logic::base::Binding;
 use eigenshift_env::files::file_error;
 use eigenshift_ledger::Settings;
 use eigenshift_service::block_time::BlockTime;
 use eigenshift_service::config::ClusterConfig;
+use eigenshift_types::avs_base::{avsSchemaOfCall, responseWindowCall};
 use eigenshift_types::{Address, B256, Quorums, Registry, Stake, TableRegistry};
 
 use super::rough_duration;
@@ -124,6 +127,15 @@ impl<'a> Snapshot<'a> {
         probe(&self.team.chain, self.service_manager, call, self.head.block.hash).await
     }
 
+    pub(crate) async fn binding(&self) -> Result<Binding, Error> {
+        // Unlike `Binding::read`, this allows for endpoints that report a revert as a refusal.
+        Ok(match self.ask_contract(&avsSchemaOfCall { index: 0 }).await? {
+            Some(schema) if schema.needsFinality => Binding::Finality,
+            Some(_) => Binding::BlockHash,
+            None => Binding::Unbound,
+        })
+    }
+
     pub(crate) fn registry(&self) -> Registry {
         match self.set {
             None => Registry::OperatorRegistry(self.checker),
@@ -133,10 +145,17 @@ impl<'a> Snapshot<'a> {
     }
 
     /// Returns the settings that the `[cluster]` of a file gives a new cluster, and its deadline in milliseconds (0 for one attempt).
-    pub(crate) fn planned(&self, path: &Path, cluster: Option<&toml::Table>) -> Result<(Settings, u64), TeamError> {
+    pub(crate) async fn planned(
+        &self,
+        path: &Path,
+        cluster: Option<&toml::Table>,
+    ) -> Result<(Settings, u64), TeamError> {
         let text = cluster.map(ToString::to_string).unwrap_or_default();
-        let config: ClusterConfig = eigenshift_config::toml::from_str(&text)
+        let mut config: ClusterConfig = eigenshift_config::toml::from_str(&text)
             .map_err(|error| file_error(path, format_args!("in [cluster], {error}")))?;
+        if self.ask_contract(&responseWindowCall {}).await?.is_some() {
+            config = config.or_confirmations(for_contract(self.team.file.chain_id, self.binding().await?));
+        }
         let deadline = config.deadline();
         let settings = config
             .for_chain(self.block_time)
@@ -150,7 +169,7 @@ impl<'a> Snapshot<'a> {
     pub(crate) async fn planned_by_launch(&self) -> Result<(Settings, u64), TeamError> {
         // If the launch refuses the contract, the checklist says why, and an ejection must still work.
         let completed = launch::check_contract(self.team, &[], self.service_manager, self.checker, false).await.ok();
-        self.planned(&self.team.path, completed.as_ref().or(self.team.file.cluster.as_ref()))
+        self.planned(&self.team.path, completed.as_ref().or(self.team.file.cluster.as_ref())).await
     }
 
     pub(crate) async fn is_allowed(&self, operator: Address) -> Result<bool, Error> {

@@ -1,12 +1,10 @@
 //! Judges what depends on the chain's block time.
 
 use eigenshift_service::block_time::FULL_NODE_STATES;
+use eigenshift_service::confirmations::MIN_EPOCH_FINALITY_MS;
 
 use super::checks::{CHANGE_SETTING, Outcome, no_settings, ok, unchecked, warning};
 use super::facts::Facts;
-
-/// The least time in which Ethereum, and so a rollup, finalizes a block: two epochs.
-const FINALITY_MS: u64 = 64 * 12_000;
 
 const NO_BLOCK_TIME: &str = "not compared, because the chain has no steady block time";
 
@@ -30,9 +28,9 @@ pub(super) fn history(facts: &Facts) -> Outcome {
     let Some(settings) = &facts.settings else { return no_settings() };
     let kept_ms = time.ms_of(FULL_NODE_STATES);
     let kept = time.full_node_history();
-    if settings.confirmations.map_or(FINALITY_MS, |blocks| time.ms_of(blocks)) >= kept_ms {
+    if settings.confirmations.map_or(MIN_EPOCH_FINALITY_MS, |blocks| time.ms_of(blocks)) >= kept_ms {
         let text = format!("{kept}, so a question's state may be gone before it is confirmed");
-        return warning(text, format!("{REMEDY}, or lower `confirmations`"));
+        return unchecked(text, REMEDY);
     }
     if settings.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= kept_ms) {
         return ok(format!("{kept}, and covers the deadline"));

@@ -464,16 +464,16 @@ fn confirmations(facts: &Facts) -> Outcome {
     if let Some(problem) = times.and_then(|(delay_ms, window_seconds)| outlast_window(delay_ms, window_seconds)) {
         return failure(problem, format!("lengthen `responseWindow()`, or lower `confirmations` {CHANGE_SETTING}"));
     }
-    match settings.confirmations {
-        None => ok("operators wait for finality"),
-        Some(0) => warning(
-            "operators answer events that a reorg may drop",
-            format!("set `confirmations` above the chain's usual reorgs {CHANGE_SETTING}"),
-        ),
-        Some(blocks) => {
-            let wait = facts.block_time_ms.map_or_else(String::new, |time| format!(", or {}", time.text_of(blocks)));
-            ok(format!("operators wait for {blocks} more blocks{wait}"))
-        }
+    let Some(blocks) = settings.confirmations else { return ok("operators wait for finality") };
+    let wait = facts.block_time_ms.map_or_else(String::new, |time| format!(", or {}", time.text_of(blocks)));
+    let text = format!("operators wait for {blocks} more blocks{wait}");
+    let remedy = format!("set `confirmations = \"finalized\"` {CHANGE_SETTING}");
+    if facts.contract.checks_block_hash || facts.is_development_chain {
+        ok(text)
+    } else if facts.contract.has_base {
+        warning(format!("{text}, but the contract has mirrors, or accepts answers from orphaned blocks"), remedy)
+    } else {
+        unchecked(text, format!("if the plugin answers events, {remedy}"))
     }
 }
 

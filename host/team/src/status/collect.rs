@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::registry::slashing::Slashing;
 use eigenshift_chain::{Chain, Error, EthereumChain};
 use eigenshift_engine::count_questions;
+use eigenshift_engine::logic::base::Binding;
 use eigenshift_env::files::{FileError, file_error, read_bounded};
 use eigenshift_ledger::Settings;
 use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::{MAX_DESCRIPTOR_BYTES, printable};
 use eigenshift_service::authority::Authority;
-use eigenshift_service::confirmations::delay_ms;
+use eigenshift_service::confirmations::answer_delay_ms;
 use eigenshift_service::join::one_line;
 use eigenshift_service::margin::Forecast;
 use eigenshift_service::steps::Steps;
@@ -50,7 +52,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         (Some(settings), _) => settings,
         // The bootstrap node reads the descriptor, not the launch file.
         (None, Ok(descriptor)) if descriptor.join.is_empty() => {
-            planned(snapshot.planned(&path, descriptor.cluster.as_ref())?)
+            planned(snapshot.planned(&path, descriptor.cluster.as_ref()).await?)
         }
         (None, _) => planned(snapshot.planned_by_launch().await?),
     };
@@ -72,15 +74,18 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
             timelocks.insert(admin, delay);
         }
     }
+    let binding = snapshot.binding().await?;
+    let delay = answer_delay_ms(&team.chain, file.chain_id, settings.confirmations, binding, snapshot.block_time);
     Ok(Facts {
         registry_kind: file.registry_kind,
         block_time_ms: snapshot.block_time,
-        confirmation_delay_ms: delay_ms(&team.chain, settings.confirmations, snapshot.block_time).await,
+        is_development_chain: is_development_chain(file.chain_id),
+        confirmation_delay_ms: delay.await,
         unfinished: unfinished(team).await?,
         owner: owner(&snapshot).await?,
         registrar: snapshot.set.map(|set| set.registrar),
         checker: snapshot.checker,
-        contract: contract(&snapshot).await?,
+        contract: contract(&snapshot, binding).await?,
         schema: super::schema::collect(&snapshot, &lock, plugin).await?,
         state: steps.map(|steps| StateFacts { steps, copies: cluster::copies(&maps, steps.root) }),
         slashing,
@@ -175,7 +180,7 @@ async fn min_delay(chain: &EthereumChain, account: Address, at: B256) -> Result<
     Ok(probe(chain, account, &abi::getMinDelayCall {}, at).await?.map(|delay| delay.saturating_to()))
 }
 
-async fn contract(snapshot: &Snapshot<'_>) -> Result<ContractFacts, Error> {
+async fn contract(snapshot: &Snapshot<'_>, binding: Binding) -> Result<ContractFacts, Error> {
     let owner = snapshot.ask_contract(&Fees::ownerCall {}).await?;
     let owner_delay_seconds = match owner {
         Some(owner) => min_delay(&snapshot.team.chain, owner, snapshot.head.block.hash).await?,
@@ -193,6 +198,7 @@ async fn contract(snapshot: &Snapshot<'_>) -> Result<ContractFacts, Error> {
         response_window_seconds,
         max_request_bytes: snapshot.ask_contract(&abi::avsMaxRequestBytesCall {}).await?,
         has_base: response_window_seconds.is_some() && max_callback_gas.is_some(),
+        checks_block_hash: binding == Binding::BlockHash,
         has_fees: snapshot.has_fees().await?,
     })
 }

@@ -17,7 +17,8 @@ pub struct Facts {
     pub registry_kind: RegistryKind,
     /// Of the AVS's chain. `None` if an unknown chain has no steady pace.
     pub block_time_ms: Option<BlockTime>,
-    /// The longest that a question waits for its confirmations. `None` if the chain does not show it.
+    pub is_development_chain: bool,
+    /// The longest that a question waits for its confirmations, and for those of its answer if it has mirrors. `None` if the chain does not show it.
     pub confirmation_delay_ms: Option<u64>,
     /// What `team launch` would still do, or why it refuses the launch file.
     pub unfinished: Vec<String>,
@@ -88,6 +89,8 @@ pub struct ContractFacts {
     pub max_request_bytes: Option<u32>,
     /// Whether it has the functions of `AvsBase`.
     pub has_base: bool,
+    /// Whether it refuses an answer from an orphaned block, and needs no finality for mirrors.
+    pub checks_block_hash: bool,
     pub has_fees: bool,
 }
 

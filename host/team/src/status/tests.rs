@@ -58,6 +58,7 @@ fn ready() -> Facts {
     Facts {
         registry_kind: RegistryKind::OperatorSet,
         block_time_ms: None,
+        is_development_chain: false,
         confirmation_delay_ms: Some(36_000),
         unfinished: Vec::new(),
         owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
@@ -77,6 +78,7 @@ fn ready() -> Facts {
             response_window_seconds: Some(DAY),
             max_request_bytes: Some(1024),
             has_base: true,
+            checks_block_hash: true,
             has_fees: true,
         },
         questions: QuestionFacts::default(),
@@ -271,7 +273,9 @@ const CASES: &[Case] = &[
     (|f| settings(f).deadline_ms = None, &[("deadline", Warning)]),
     (|f| f.contract.response_window_seconds = Some(u64::MAX), &[("deadline", Warning)]),
     (|f| f.contract.response_window_seconds = None, &[("deadline", CheckYourself)]),
-    (|f| settings(f).confirmations = Some(0), &[("confirmations", Warning)]),
+    (|f| settings(f).confirmations = Some(0), &[]),
+    (|f| f.contract.checks_block_hash = false, &[("confirmations", Warning)]),
+    (|f| (f.contract.checks_block_hash, f.is_development_chain) = (false, true), &[]),
     (|f| settings(f).confirmations = None, &[]),
     (|f| f.confirmation_delay_ms = Some(DAY * 1000), &[("confirmations", Failure)]),
     (|f| f.block_time_ms = BlockTime::from_ms(12_000), &[("history", CheckYourself)]),
@@ -282,7 +286,7 @@ const CASES: &[Case] = &[
             settings(f).reassign_grace = 50;
             settings(f).confirmations = None;
         },
-        &[("history", Warning)],
+        &[("history", CheckYourself)],
     ),
     (
         |f| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use eigenshift_build::{Library, Target, encode};
+use eigenshift_build::{Library, Target, encode, mark};
 use wit_component::DecodedWasm;
 
 use super::sources;
@@ -38,6 +38,9 @@ const PREVIEW1_IMPORTS: [&str; 12] = [
     "random/random",
 ];
 
+/// In [`Guest::unused`], this name adds the import with which `plugin build` lets the host speak to an `AvsBase`.
+const AVS_BASE: &str = "eigenshift:avs-base/needs-newer-node@0.1.0";
+
 /// A plugin that ships with the project, with the interfaces that its component must have.
 pub struct Guest {
     /// Name of its component. [`Workspace::plugin`] finds its sources.
@@ -57,8 +60,8 @@ const GUESTS: &[Guest] = &[
     Guest {
         name: "classifier",
         imports: &["chain", "config", "http", "log", "secrets"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source", "observer"],
         leftover: None,
     },
     Guest {
@@ -71,8 +74,8 @@ const GUESTS: &[Guest] = &[
     Guest {
         name: "flights",
         imports: &["chain", "config", "http", "log", "secrets"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source"],
         leftover: None,
     },
     Guest {
@@ -121,15 +124,15 @@ const GUESTS: &[Guest] = &[
     Guest {
         name: "onchain-weather",
         imports: &["chain", "http", "log", "secrets"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source", "observer"],
         leftover: None,
     },
     Guest {
         name: "points",
         imports: &["chain", "log", "state"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission", "fold"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source", "fold"],
         leftover: None,
     },
     Guest {
@@ -149,15 +152,15 @@ const GUESTS: &[Guest] = &[
     Guest {
         name: "shared-scores",
         imports: &["chain", "log", "state"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission", "fold"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source", "fold"],
         leftover: None,
     },
     Guest {
         name: "squares-avs",
         imports: &["chain", "log"],
-        unused: &[],
-        exports: &["task-lifecycle", "task-source", "task-submission"],
+        unused: &[AVS_BASE],
+        exports: &["task-lifecycle", "task-source"],
         leftover: None,
     },
     Guest {
@@ -239,7 +242,10 @@ impl Guest {
     fn finish(&self, workspace: &Workspace) -> Result<String> {
         let module = TARGET.module(&workspace.plugins().join("target"), self.name);
         let module = std::fs::read(&module).with_context(|| format!("cannot read {}", module.display()))?;
-        let component = encode(&module).with_context(|| format!("{}: cannot be made a component", self.name))?;
+        let mut component = encode(&module).with_context(|| format!("{}: cannot be made a component", self.name))?;
+        if self.unused.contains(&AVS_BASE) {
+            mark(&mut component, AVS_BASE)?;
+        }
         self.publish(workspace, &component)
     }
 
@@ -296,6 +302,7 @@ impl Guest {
 /// Returns the interfaces behind a name in a manifest's `imports`.
 fn interfaces(name: &str) -> Vec<String> {
     match name {
+        AVS_BASE => vec![AVS_BASE.to_owned()],
         "chains" => vec!["eigenshift:chains/reader@0.1.0".to_owned()],
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
         "events" => vec!["eigenshift:chains/events@0.1.0".to_owned()],

@@ -1,14 +1,13 @@
-//! Adds to a component what nodes and tools must know about its contract: errors, schema, and whether operators agree before they sign.
+//! Adds to a component what nodes and tools must know about its contract: errors, schema, whether the host speaks to
+//! it, and whether operators agree before they sign.
 
 use std::path::Path;
 
 use eigenshift_env::files::file_error;
-use eigenshift_plugin::base::{AGREEMENT_IMPORT, EmbeddedSchema};
+use eigenshift_plugin::base::{AGREEMENT_IMPORT, EmbeddedSchema, HOSTED_IMPORT};
 use eigenshift_plugin::files;
 use eigenshift_plugin::inspect::{ERRORS_SECTION, Report, inspect};
-use wasm_encoder::{
-    ComponentImportSection, ComponentSection, ComponentTypeRef, ComponentTypeSection, CustomSection, InstanceType,
-};
+use wasm_encoder::{ComponentSection, CustomSection};
 use wasmparser::{BinaryReader, BinaryReaderError};
 
 use super::{AuthorError, COMPONENT, finish, temp_component_path};
@@ -25,7 +24,13 @@ pub(super) fn embed(folder: &Path, artifact: &Artifact) -> Result<(), AuthorErro
     let schema = embedded_schema(artifact).filter(|_| folder.join(CONTRACT_FILE).exists());
     if schema.is_some() {
         let report = inspect(&component).map_err(|error| AuthorError::Refused { path: path.clone(), error })?;
-        default_to_agreement(&mut component, &report);
+        if may_split(&report) && !report.agrees_by_default() {
+            eigenshift_build::mark(&mut component, AGREEMENT_IMPORT)?;
+        }
+        // The SDKs' plugins for the base leave the submission to the host. One that has its own keeps all its callbacks.
+        if report.has_export("eigenshift:avs/task-source") && !report.submits() {
+            eigenshift_build::mark(&mut component, HOSTED_IMPORT)?;
+        }
     }
     let schema = schema.map(|schema| schema.encode()).unwrap_or_default();
     for (name, text) in [(ERRORS_SECTION, artifact.errors()), (EmbeddedSchema::SECTION, schema)] {
@@ -41,14 +46,6 @@ pub(super) fn embed(folder: &Path, artifact: &Artifact) -> Result<(), AuthorErro
 fn may_split(report: &Report) -> bool {
     let is_local = |name: &str| name.starts_with("wasi:http/outgoing-handler") || name.starts_with("wasi:keyvalue/");
     report.imports.iter().any(|import| is_local(&import.name)) && !report.exports_observer()
-}
-
-fn default_to_agreement(component: &mut Vec<u8>, report: &Report) {
-    if may_split(report) && !report.agrees_by_default() {
-        ComponentTypeSection::new().instance(&InstanceType::new()).append_to_component(component);
-        let empty = ComponentTypeRef::Instance(report.next_type_index);
-        ComponentImportSection::new().import(AGREEMENT_IMPORT, empty).append_to_component(component);
-    }
 }
 
 /// Drops an earlier section, because a project's build script may leave an up-to-date component in place.

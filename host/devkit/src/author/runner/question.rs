@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use alloy_json_abi::JsonAbi;
 use alloy_sol_types::{SolCall, SolEvent};
-use eigenshift_chain::avs_base::{Answered, answerCall};
 use eigenshift_chain::{Chain, Landmarks, TransactionRequest};
+use eigenshift_engine::logic::base::Binding;
 use eigenshift_plugin::ChainReader;
+use eigenshift_types::avs_base::{Answered, Envelope, FINAL_BLOCK, answerCall, bind};
 use eigenshift_types::logic::{
     CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
     TriggerPlan,
@@ -94,7 +95,8 @@ impl Runner<'_> {
         if self.is_answered(asked, &task, block).await? {
             return Err(refused("`is-answered` is true before the answer, so nodes would skip the question"));
         }
-        let answered = self.send_answer(asked, &task, &items, block).await?;
+        let signed = self.bound(asked, &task, &items, block).await?;
+        let answered = self.send_answer(asked, &task, &signed, block).await?;
         if !self.is_answered(asked, &task, answered.receipt.block).await? {
             return Err(refused("`is-answered` is false after the answer, so nodes would answer again"));
         }
@@ -123,6 +125,23 @@ impl Runner<'_> {
         let plugin = self.plugin;
         let reply = self.call(plugin.is_answered(task, block, Arc::clone(&asked.reader))).await;
         reply.map_err(|error| submission_error("is-answered", error))
+    }
+
+    /// Binds the responses to the question's block, as the contract checks a lone answer. Recorded results stay independent of it.
+    async fn bound(
+        &self,
+        asked: &Asked<'_>,
+        task: &Task,
+        items: &[Signable],
+        block: BlockRef,
+    ) -> Result<Vec<Signable>, ProcessError> {
+        let Some(envelope) = self.plugin.base().and(Envelope::decode(&task.request)) else { return Ok(items.to_vec()) };
+        let binding = Binding::read(&asked.test.chain, envelope.contract, block).await.map_err(refused)?;
+        let message = |digest| match binding {
+            Binding::Finality => bind(digest, FINAL_BLOCK),
+            _ => binding.message(digest, task.reference_block),
+        };
+        Ok(items.iter().map(|item| Signable { digest: message(item.digest), ..item.clone() }).collect())
     }
 
     async fn send_answer(

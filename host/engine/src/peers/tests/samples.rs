@@ -210,8 +210,8 @@ fn responses(lines: &mut Lines) {
     lines.exchange::<messages::Findings>(&[asked], &[Reports { node, questions: vec![report, Report::default()] }]);
 
     let batch = vec![
-        BatchEntry { task: TASK_ID, digests: vec![DIGEST] },
-        BatchEntry { task: (8, 413), digests: vec![B256::repeat_byte(0xd2), B256::repeat_byte(0xd3)] },
+        BatchEntry { task: TASK_ID, digests: vec![DIGEST], final_for: None },
+        BatchEntry { task: (8, 413), digests: vec![B256::repeat_byte(0xd2), B256::repeat_byte(0xd3)], final_for: None },
     ];
     let replies = [BatchReply::Signed(data("signed")), BatchReply::Lacks(vec![TASK, 8])];
     let relayed = RelayedBatch { aggregator: NodeId(11), to: NodeId(12), entries: batch.clone(), signature: SIGNATURE };

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use alloy_sol_types::SolEvent;
-use eigenshift_chain::avs_base::{Answered, Asked};
 use eigenshift_engine_diagnosis::tally::{MissCause, TallyStatus};
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::EventLog;
+use eigenshift_types::avs_base::{Answered, Asked};
 use serde::{Deserialize, Serialize};
 
 /// Later questions count as open, and get their entries when half of these are gone.
@@ -167,7 +167,7 @@ impl Book {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_chain::avs_base::Question;
+    use eigenshift_types::avs_base::Question;
     use eigenshift_types::{Address, B256, BlockRef, Bytes};
 
     use super::*;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_sol_types::SolEvent;
-use eigenshift_chain::avs_base::Asked;
 use eigenshift_engine_diagnosis::counters::{Counter, EXPIRED};
 use eigenshift_engine_diagnosis::tally::{MissCause, MissedQuestions};
 use eigenshift_engine_reads::feed::{Event, Feed};
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_types::avs_base::Asked;
 use eigenshift_types::{Address, BlockRef, Bytes, EventLog, Outcome};
 
 use super::book::Entry;

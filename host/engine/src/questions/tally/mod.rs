@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolCall;
-use eigenshift_chain::avs_base::answerCall;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::failures::Failures;
@@ -27,6 +26,7 @@ use eigenshift_engine_reads::event_log::OVERLAP;
 use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Position;
+use eigenshift_types::avs_base::answerCall;
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, CollectTree, U256};
 use tokio::sync::{Notify, watch};

@@ -1,7 +1,6 @@
 //! Keeps one contract's [`Book`] up to date. Needs neither the plugin nor the ledger.
 
 use alloy_sol_types::SolEvent;
-use eigenshift_chain::avs_base::{Answered, Asked, countCall, isAnsweredCall, maxCallbackGasCall, responseWindowCall};
 use eigenshift_chain::calls::{Call, decode, read_all, try_call};
 use eigenshift_chain::source::search::boundary;
 use eigenshift_chain::{Chain, Error, Header};
@@ -10,6 +9,7 @@ use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_engine_reads::event_log::{FeedPager, RESCAN};
 use eigenshift_engine_reads::feed::Feed;
 use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_types::avs_base::{Answered, Asked, countCall, isAnsweredCall, maxCallbackGasCall, responseWindowCall};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 
@@ -268,8 +268,8 @@ async fn answers(
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
-    use eigenshift_chain::avs_base::Question;
     use eigenshift_chain::{LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
+    use eigenshift_types::avs_base::Question;
     use eigenshift_types::{BlockRef, Bytes, EventLog, U256};
     use futures::executor::block_on;
     use tokio::sync::watch;

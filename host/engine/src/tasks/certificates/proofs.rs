@@ -34,7 +34,12 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     Ok(certificates)
 }
 
-pub(crate) fn with_proof(task: &Task, certificate: &Certificate, proof: Bytes) -> SubmissionCertificate {
+/// The task's certificates for a call inside a batch.
+pub(crate) fn without_proofs(task: &Task) -> Vec<SubmissionCertificate> {
+    task.certificates.values().map(|certificate| with_proof(task, certificate, Bytes::new())).collect()
+}
+
+fn with_proof(task: &Task, certificate: &Certificate, proof: Bytes) -> SubmissionCertificate {
     SubmissionCertificate {
         key: certificate.key.clone(),
         payload: certificate.payload.clone(),

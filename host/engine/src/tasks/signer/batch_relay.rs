@@ -78,7 +78,12 @@ mod tests {
     fn a_relay_cannot_change_a_request() {
         let own = Identity { node: NodeId(1), cluster: ClusterId::default(), epoch: Epoch(0) };
         let key = NodeKey::from_seed(&[1; 32]);
-        let batch = RelayedBatch::new(own, &key, NodeId(2), &[BatchEntry { task: (0, 0), digests: vec![B256::ZERO] }]);
+        let batch = RelayedBatch::new(
+            own,
+            &key,
+            NodeId(2),
+            &[BatchEntry { task: (0, 0), digests: vec![B256::ZERO], final_for: None }],
+        );
         let changed = RelayedBatch { entries: Vec::new(), ..batch.clone() };
         let redirected = RelayedBatch { to: NodeId(3), ..batch.clone() };
         assert_eq!(

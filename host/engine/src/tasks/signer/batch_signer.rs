@@ -76,12 +76,14 @@ impl BatchSigner {
         let delay = self.take_turn(sender, from).ok_or_else(|| RequestError::not_now("too many batches at once"))?;
         ctx.env.clock.sleep(delay).await;
         let find = |state: &State, entry: &BatchEntry| {
-            state.unsettled_task(entry.task).filter(|task| task.aggregator == from && task.batch_size > 1).cloned()
+            let task = state.unsettled_task(entry.task).filter(|task| task.aggregator == from);
+            task.filter(|task| task.batch_size > 1 || entry.final_for.is_some()).cloned()
         };
         let offer = |entry: &BatchEntry| Entry {
             index: entry.task.0,
             candidate: ctx.ledger.read(|state| find(state, entry)).and_then(|task| ctx.candidate(&task).ok()),
             digests: entry.digests.clone(),
+            final_for: entry.final_for,
         };
         let entries: Vec<Entry> = entries.iter().map(offer).collect();
         match ctx.authority.sign_batch(&entries, &ClusterView::new(ctx)).await {
@@ -102,11 +104,14 @@ mod tests {
     #[test]
     fn a_request_is_limited_in_tasks_and_digests() {
         let fits = |(tasks, digests)| {
-            let entry = |index| BatchEntry { task: (index, 0), digests: vec![B256::ZERO; digests] };
+            let entry = |index| BatchEntry { task: (index, 0), digests: vec![B256::ZERO; digests], final_for: None };
             is_within_limits(&(0..tasks).map(entry).collect::<Vec<_>>())
         };
         assert_eq!([(1, 1), (64, 4), (1, 256)].map(fits), [true; 3]);
         assert_eq!([(0, 1), (1, 0), (65, 1), (64, 5)].map(fits), [false; 4]);
-        assert!(!is_within_limits(&vec![BatchEntry { task: (0, 0), digests: vec![B256::ZERO] }; 2]), "one task twice");
+        assert!(
+            !is_within_limits(&vec![BatchEntry { task: (0, 0), digests: vec![B256::ZERO], final_for: None }; 2]),
+            "one task twice"
+        );
     }
 }

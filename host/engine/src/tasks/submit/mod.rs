@@ -18,13 +18,13 @@ use eigenshift_engine_diagnosis::causes::Cause;
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::failures::Failures;
 use eigenshift_engine_diagnosis::findings::Fault;
-use eigenshift_engine_logic::catch_panic;
+use eigenshift_engine_logic::{Callbacks, catch_panic};
 use eigenshift_engine_outbox::spending::PaymentError;
 use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, Unpaid};
 use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
-use eigenshift_types::logic::{Blame, SubmissionDecision};
+use eigenshift_types::logic::{Blame, SubmissionCertificate, SubmissionDecision};
 use eigenshift_types::{B256, BlockRef, Outcome, TaskIndex};
 use tokio::sync::{Mutex, MutexGuard, watch};
 
@@ -32,11 +32,11 @@ use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
 use crate::peers::approvals;
 use crate::replication::uncommitted::Watch;
-use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::certificates::proofs::{certificates, without_proofs};
 use crate::tasks::duties::SubmitInputs;
 use crate::tasks::errors::{StepError, SubmitError};
 use crate::tasks::sources::assess::is_past_deadline;
-use crate::tasks::submit::batch::{Batcher, Fallback};
+use crate::tasks::submit::batch::{Batcher, Fallback, finality};
 use crate::tasks::submit::submission::{
     BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, SubmissionState, SubmitStep, WakeUp, next,
     note_unaffordable, own_view, step_after_offer, step_after_revert,
@@ -333,24 +333,53 @@ impl Submission<'_> {
                 self.turn = self.turn.take().or_else(|| self.contest.try_lock().ok());
                 results.has_turn = Some(self.turn.is_some());
             }
-            Query::Plugin { is_final } => results.plugin = Some(self.ask_plugin(task, is_final).await?),
+            Query::Plugin { is_final } => results.plugin = Some(self.prepare_call(task, is_final).await?),
         }
         Ok(())
     }
 
+    /// Prepares the call for a task that goes alone, with a finality certificate if one is due.
+    async fn prepare_call(&mut self, task: &Task, is_final: bool) -> Result<Decision, SubmitError> {
+        let logic = self.ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+        let logic = logic.as_ref();
+        let finality = finality::due(self.ctx, logic, task).await.inspect_err(|error| {
+            if matches!(error, StepError::AwaitsFinality(_)) {
+                self.note_fault(task, Cause::Confirming, error);
+            }
+        });
+        if let Some(finality) = finality? {
+            let decision = self.ask_plugin(task, logic, &without_proofs(task), is_final).await?;
+            let Some(call) = self.call.take().filter(|_| decision == Decision::Submit) else { return Ok(decision) };
+            match self.batcher.as_final(task, finality.digests, call).await {
+                Ok(call) => {
+                    self.call = Some(call);
+                    return Ok(decision);
+                }
+                Err(why) if finality.is_required => return Err(SubmitError::NoFinalityCertificate(why.to_string())),
+                Err(why) => tracing::debug!(task = self.index, "there is no finality certificate: {why}"),
+            }
+        }
+        let certificates = certificates(self.ctx, task).await?;
+        self.ask_plugin(task, logic, &certificates, is_final).await
+    }
+
     /// Asks the plugin what to do. If the plugin returns a transaction that the plugin's manifest does not allow, the task fails, because
     /// the next aggregator's plugin would return the same transaction.
-    async fn ask_plugin(&mut self, task: &Task, is_final: bool) -> Result<Decision, SubmitError> {
-        let logic = self.ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+    async fn ask_plugin(
+        &mut self,
+        task: &Task,
+        logic: &dyn Callbacks,
+        certificates: &[SubmissionCertificate],
+        is_final: bool,
+    ) -> Result<Decision, SubmitError> {
         let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
         let head = head_from(self.ctx, task.spec.reference_block).await?;
-        let certificates = certificates(self.ctx, task).await?;
         let plugin_task = self.ctx.task(&task.spec);
-        let decision = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head)).await;
+        let decision = catch_panic(submission.submit(&plugin_task, certificates, is_final, head)).await;
         let decision = decision.inspect_err(|error| self.ctx.suspect_submit(task, error))?;
         self.is_stuck = task.phase == Phase::Submitting && matches!(decision, SubmissionDecision::NotYet);
         Ok(match decision {
-            SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
+            SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic, transaction) {
                 Ok(call) => {
                     self.call = Some(call);
                     Decision::Submit

@@ -6,13 +6,16 @@
 //! # Layout
 //! - this file: the waiting answers, and the steps that send a batch.
 //! - `plan`: the pure rules for which answers form a batch, and when it leaves.
+//! - [`finality`]: which answers go with a finality certificate.
 //! - `round`: collects the operators' signatures over a batch.
 //! - `suspension`: backs off after a reverted batch.
 
+pub(crate) mod finality;
 mod plan;
 mod round;
 mod suspension;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,14 +28,14 @@ use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox};
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{ProcessError, SubmissionDecision};
-use eigenshift_types::{Bytes, Certificate};
+use eigenshift_types::{B256, Bytes, Certificate, TaskIndex};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::context::AvsContext;
 use crate::context::blocks::head_from;
 use crate::peers::bodies::BatchEntry;
-use crate::tasks::certificates::proofs::{logic_digest, proof, with_proof};
+use crate::tasks::certificates::proofs::{logic_digest, proof, without_proofs};
 use crate::tasks::errors::StepError;
 use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::submit::intent_for;
@@ -313,9 +316,7 @@ impl Batcher {
         let ctx = &self.ctx;
         let logic = ctx.logic_of(&task.spec).ok_or_else(|| Fallback::failed(StepError::BundleNotLoaded))?;
         let submission = logic.submission().ok_or(Fallback::UnsuitableCall)?;
-        let certificates = task.certificates.values();
-        let certificates: Vec<_> =
-            certificates.map(|certificate| with_proof(task, certificate, Bytes::new())).collect();
+        let certificates = without_proofs(task);
         let head = head_from(ctx, task.spec.reference_block).await.map_err(Fallback::failed)?;
         let transaction = match catch_panic(submission.submit(&ctx.task(&task.spec), &certificates, false, head)).await
         {
@@ -330,15 +331,32 @@ impl Batcher {
         if call.has_gas_floor() {
             return Err(Fallback::GasFloor);
         }
-        let mut digests = Vec::with_capacity(certificates.len());
+        let entry = match finality::due(ctx, logic.as_ref(), task).await.map_err(Fallback::failed)? {
+            Some(finality) => {
+                BatchEntry { task: task.id(), digests: finality.digests, final_for: Some(call.receiver()) }
+            }
+            None => BatchEntry { task: task.id(), digests: self.messages(task).await?, final_for: None },
+        };
+        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + wait, is_by_block, sent }))
+    }
+
+    async fn messages(&self, task: &Task) -> Result<Vec<B256>, Fallback> {
+        let mut digests = Vec::with_capacity(task.certificates.len());
         for certificate in task.certificates.values() {
-            digests.push(logic_digest(ctx, task, certificate).await.map_err(|error| match error {
+            digests.push(logic_digest(&self.ctx, task, certificate).await.map_err(|error| match error {
                 StepError::Payload(ProcessError::Rejected { .. }) => Fallback::UnsuitableCall,
                 error => Fallback::failed(error),
             })?);
         }
-        let entry = BatchEntry { task: task.id(), digests };
-        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + wait, is_by_block, sent }))
+        Ok(digests)
+    }
+
+    /// Wraps a call with empty proofs in a batch of its own, which says that the task's block is final.
+    #[eigenshift_env::boxed]
+    pub async fn as_final(&self, task: &Task, digests: Vec<B256>, call: AllowedCall) -> Result<AllowedCall, Fallback> {
+        let entry = BatchEntry { task: task.id(), digests, final_for: Some(call.receiver()) };
+        let (statement, proof) = self.certify(task, &[entry]).await?.map_err(|_| Fallback::TooFewSignatures)?;
+        Ok(call.in_own_batch(statement, &task.spec.quorums.numbers, proof))
     }
 
     /// Removes the batches that must leave now from the waiting answers.
@@ -439,37 +457,45 @@ impl Batcher {
 
     /// Collects the operators' signatures. `None` if fewer than two answers are left.
     async fn sign(&self, answers: &mut Vec<Answer>) -> Result<Option<SignedBatch>, Fallback> {
-        let ctx = &self.ctx;
         for _ in 0..2 {
             let [_, .., newest] = answers.as_slice() else { return Ok(None) };
-            let task = &newest.task;
             let entries: Vec<BatchEntry> = answers.iter().map(|answer| answer.entry.clone()).collect();
-            let statement = statement(
-                &ctx.service,
-                &task.spec,
-                entries.iter().flat_map(|entry| entry.digests.iter().copied()).collect(),
-            )
-            .ok_or(Fallback::failed("the block number is too high"))?;
-            let message = statement.digest();
-            let digest = ctx.signing_domain(&task.spec).signed_digest(message);
-            let round = Round::new(&self.signer, &task.spec).await.map_err(Fallback::failed)?;
-            let (signers, signature) = match round.run(&entries, digest).await {
-                RoundResult::Signed { signers, signature } => (signers, signature),
-                RoundResult::Without(tasks) => {
-                    ctx.counters().add(Counter::Batch, "shrunk");
+            match self.certify(&newest.task, &entries).await? {
+                Ok(signed) => return Ok(Some(signed)),
+                Err(tasks) => {
+                    self.ctx.counters().add(Counter::Batch, "shrunk");
                     answers.retain(|answer| !tasks.contains(&answer.task.spec.index));
-                    continue;
                 }
-                RoundResult::Failed => break,
-            };
-            let of_task = task.certificates.values().next().ok_or(Fallback::UnsuitableCall)?;
-            let certificate = Certificate { digest, signers, signature, ..of_task.clone() };
-            let quorums = task.spec.quorums.clone();
-            let parts = ctx.pools.bls.run(move || contract_parts(&round.operators, &quorums, &certificate)).await;
-            let parts = parts.map_err(Fallback::failed)?.map_err(Fallback::failed)?;
-            let proof = proof(ctx, &task.spec, parts, message).await.map_err(Fallback::failed)?;
-            return Ok(Some((statement, proof)));
+            }
         }
         Err(Fallback::TooFewSignatures)
+    }
+
+    /// Runs one round. `task` has the newest block. The inner error lists the tasks without which enough operators would sign.
+    #[eigenshift_env::boxed]
+    async fn certify(
+        &self,
+        task: &Task,
+        entries: &[BatchEntry],
+    ) -> Result<Result<SignedBatch, BTreeSet<TaskIndex>>, Fallback> {
+        let ctx = &self.ctx;
+        let listed = entries.iter().map(|entry| (entry.digests.as_slice(), entry.final_for));
+        let statement = statement(&ctx.service, &task.spec, listed);
+        let statement = statement.ok_or(Fallback::failed("the block number is too high"))?;
+        let message = statement.digest();
+        let digest = ctx.signing_domain(&task.spec).signed_digest(message);
+        let round = Round::new(&self.signer, &task.spec).await.map_err(Fallback::failed)?;
+        let (signers, signature) = match round.run(entries, digest).await {
+            RoundResult::Signed { signers, signature } => (signers, signature),
+            RoundResult::Without(tasks) => return Ok(Err(tasks)),
+            RoundResult::Failed => return Err(Fallback::TooFewSignatures),
+        };
+        let of_task = task.certificates.values().next().ok_or(Fallback::UnsuitableCall)?;
+        let certificate = Certificate { digest, signers, signature, ..of_task.clone() };
+        let quorums = task.spec.quorums.clone();
+        let parts = ctx.pools.bls.run(move || contract_parts(&round.operators, &quorums, &certificate)).await;
+        let parts = parts.map_err(Fallback::failed)?.map_err(Fallback::failed)?;
+        let proof = proof(ctx, &task.spec, parts, message).await.map_err(Fallback::failed)?;
+        Ok(Ok((statement, proof)))
     }
 }
