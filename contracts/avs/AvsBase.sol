@@ -357,10 +357,10 @@ abstract contract AvsBase is Batches, NotesTables {
     function _requireThreshold(bytes32 answerDigest, uint32 referenceBlock, bytes calldata proof) private {
         bytes memory quorumNumbers = quorums();
         if (quorumNumbers.length == 0) revert ThresholdNotMet(0, 0);
-        bytes32 signedDigest = _withBlockHash(answerDigest, FINAL_BLOCK);
+        bytes32 signedDigest = _withAvsBlockHash(answerDigest, FINAL_BLOCK);
         // A batch may say "final" while the hash is still known, so a transaction cannot expire while it is pending.
-        if (!logsCertificates() && (proof.length != 0 || !_isInBatch(signedDigest))) {
-            signedDigest = _withBlockHash(answerDigest, _knownBlockHash(referenceBlock));
+        if (!logsCertificates() && (proof.length != 0 || !_batchListsDigest(signedDigest))) {
+            signedDigest = _withAvsBlockHash(answerDigest, _knownAvsBlockHash(referenceBlock));
         }
         (uint96[] memory signed, uint96[] memory total) =
             _checkCertificate(signedDigest, quorumNumbers, referenceBlock, proof);
@@ -428,7 +428,7 @@ abstract contract AvsBase is Batches, NotesTables {
         }
     }
 
-    function _withBlockHash(bytes32 answerDigest, bytes32 blockHash) private pure returns (bytes32 hash) {
+    function _withAvsBlockHash(bytes32 answerDigest, bytes32 blockHash) private pure returns (bytes32 hash) {
         assembly ("memory-safe") {
             mstore(0, answerDigest)
             mstore(0x20, blockHash)
@@ -437,11 +437,11 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @dev `FINAL_BLOCK` if the chain has forgotten the hash. That asks for more, so starving the call gains nothing.
-    function _knownBlockHash(uint256 number) private view returns (bytes32 hash) {
-        hash = blockhash(number);
+    function _knownAvsBlockHash(uint256 blockNumber) private view returns (bytes32 hash) {
+        hash = blockhash(blockNumber);
         if (hash != 0) return hash;
         assembly ("memory-safe") {
-            mstore(0, number)
+            mstore(0, blockNumber)
             let succeeded := staticcall(gas(), BLOCK_HASH_HISTORY, 0, 0x20, 0, 0x20)
             if and(succeeded, eq(returndatasize(), 0x20)) { hash := mload(0) }
         }

@@ -109,7 +109,7 @@ abstract contract Batches {
     }
 
     /// @dev Whether the running batch lists this digest.
-    function _isInBatch(bytes32 digest) internal view returns (bool) {
+    function _batchListsDigest(bytes32 digest) internal view returns (bool) {
         return _load(_digestSlot(_batch, digest)) != 0;
     }
 
