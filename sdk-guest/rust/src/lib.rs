@@ -52,7 +52,7 @@
 //! - [`Avs`] (`avs`): the callbacks that handle a task. [`task_digest`] is what operators sign.
 //! - [`TaskSource`], [`ChainEvents`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
 //! - [`Observe`], [`median`], [`majority`], [`within`] (`observe`): for operators that see different values.
-//! - [`onchain`]: implements these traits for a contract that inherits `AvsBase`.
+//! - [`onchain`]: answers a contract that inherits `AvsBase`.
 //! - [`codec`]: encodes requests, responses and extensions as Solidity ABI or JSON.
 //! - [`types`]: tasks, blocks, response keys, certificates.
 //! - [`EventLog::decode_lossy`] (`event`): decodes events by the same rules as the SDKs of the other languages.

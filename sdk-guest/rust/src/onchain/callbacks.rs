@@ -2,14 +2,15 @@
 
 use std::marker::PhantomData;
 
-use alloy_sol_types::SolEvent;
-
-use super::question::{Envelope, base};
+use super::question::Envelope;
 use super::{Context, Logic, Observer};
 use crate::{
-    Avs, B256, BlockId, Certificate, Chain, Decision, EventFilter, Observe, Observed, Payload, Plan, Question, Service,
-    SourceError, SubmissionError, Task, TaskError, TaskSource, TaskSubmission, Transaction, Trigger,
+    AggregateKey, Avs, BlockId, Chain, EventFilter, Observe, Observed, Peer, Plan, Question, Rejection, Service,
+    Signable, SourceError, Task, TaskError, TaskSource, Trigger,
 };
+
+/// The error of the callbacks that the host replaces in a component that `eigenshift plugin build` has marked.
+const UNMARKED: &str = "the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built";
 
 /// The type that [`export_onchain!`](crate::export_onchain) exports.
 pub struct Callbacks<L>(PhantomData<L>);
@@ -36,8 +37,20 @@ impl<L: Logic> Avs for Callbacks<L> {
         Ok(vec![L::respond(&task.request.request, &task_context(task, chain.clone()))?])
     }
 
-    fn digest(task: &Task<Self::Request>, response: &Self::Response) -> B256 {
-        task.request.digest(task.service.chain_id, L::SCHEMA, &response.encode())
+    // These two are the only callers of `digest`, whose default does not compile once it is called.
+    fn on_submit_task_to_leader(
+        _task: &Task<Self::Request>,
+        _responses: Vec<Self::Response>,
+    ) -> Result<Vec<Signable<Self::Response, ()>>, TaskError> {
+        Err(TaskError::Other(UNMARKED.to_owned()))
+    }
+
+    fn on_leader_process_task_response(
+        _task: &Task<Self::Request>,
+        _peer: &Peer<()>,
+        _response: &Self::Response,
+    ) -> Result<AggregateKey, Rejection> {
+        Err(Rejection::new("rejected", UNMARKED))
     }
 }
 
@@ -65,12 +78,8 @@ impl<L: Observer> Observe for Callbacks<L> {
 
 impl<L: Logic> TaskSource for Callbacks<L> {
     fn event_filters(service: &Service) -> Vec<EventFilter> {
-        let mut contracts = L::contracts(service);
-        if contracts.is_empty() {
-            contracts.push(service.service_manager);
-        }
-        let filter = |address| EventFilter { address, topics0: vec![base::Asked::SIGNATURE_HASH] };
-        contracts.into_iter().map(filter).collect()
+        // The host supplies the topic, and the service manager in place of an empty list.
+        L::contracts(service).into_iter().map(|address| EventFilter { address, topics0: Vec::new() }).collect()
     }
 
     fn on_trigger(
@@ -79,42 +88,13 @@ impl<L: Logic> TaskSource for Callbacks<L> {
         trigger: &Trigger,
         chain: &Chain,
     ) -> Result<Plan<Self::Request>, SourceError> {
-        // Only events create tasks. Otherwise a leader could have a real question answered at a block of its choice.
-        let Trigger::Event(log) = trigger else {
-            return Ok(match L::ask(service, trigger, chain)? {
-                Some(transaction) => Plan::Transact(transaction),
-                None => Plan::Ignore("only the contract's questions create tasks: call the contract".to_owned()),
-            });
-        };
-        if !Self::event_filters(service).iter().any(|filter| filter.address == log.address) {
-            let why = format!("{:#x} is not among the contracts that this plugin answers", log.address);
-            return Err(SourceError::InvalidTrigger(why));
+        if matches!(trigger, Trigger::Event(_)) {
+            return Err(SourceError::Other(UNMARKED.to_owned()));
         }
-        let request = Envelope::<L::Request>::from_event(log)?;
-        let index = L::contracts(service).is_empty().then_some(request.origin.index);
-        Ok(Plan::Create { index, request, keys_expected: 1 })
-    }
-}
-
-impl<L: Logic> TaskSubmission for Callbacks<L> {
-    fn submit(
-        task: &Task<Self::Request>,
-        certificates: &[Certificate<Self::Response>],
-        _last: bool,
-        _block: &BlockId,
-        _chain: &Chain,
-    ) -> Result<Decision, SubmissionError> {
-        let Some(certificate) = certificates.first() else { return Ok(Decision::NotYet) };
-        let call = base::answerCall {
-            question: task.request.question(),
-            response: certificate.response.encode().into(),
-            proof: certificate.proof.clone().into(),
-        };
-        Ok(Decision::Submit(Transaction::call(task.request.origin.contract, &call)))
-    }
-
-    fn is_answered(task: &Task<Self::Request>, _block: &BlockId, chain: &Chain) -> Result<bool, SubmissionError> {
-        let origin = task.request.origin;
-        Ok(chain.call(origin.contract, &base::isAnsweredCall { index: origin.index })?)
+        // Only events create tasks. Otherwise a leader could have a real question answered at a block of its choice.
+        Ok(match L::ask(service, trigger, chain)? {
+            Some(transaction) => Plan::Transact(transaction),
+            None => Plan::Ignore("only the contract's questions create tasks: call the contract".to_owned()),
+        })
     }
 }

@@ -1,8 +1,9 @@
 //! Answer the questions of a contract that inherits `AvsBase`.
 //!
 //! `eigenshift plugin build` generates `src/bindings.rs`, with the contract's structs and the type `Plugin`. Implement
-//! [`Logic`] for it, and call [`export_onchain!`](crate::export_onchain). The SDK supplies the event filter, the
-//! trigger, the digest and the submission.
+//! [`Logic`] for it, and call [`export_onchain!`](crate::export_onchain). The node turns the contract's
+//! questions into tasks, computes the digest, and submits the answer. It does so only for a component that
+//! `eigenshift plugin build` has built.
 //!
 //! ```
 //! # mod bindings {
@@ -134,7 +135,7 @@ macro_rules! export_onchain {
         $crate::__export_one!($optional, $plugin);
     };
     ($plugin:ty $(; $($optional:ident),+ $(,)?)?) => {
-        $crate::export!($crate::onchain::Callbacks<$plugin>; TaskSource, TaskSubmission);
+        $crate::export!($crate::onchain::Callbacks<$plugin>; TaskSource);
         $($($crate::export_onchain!(@ $optional, $plugin);)+)?
     };
 }

@@ -1,31 +1,9 @@
-//! Convert a question between the form that `AvsBase` takes and the form that a task carries.
+//! Decode the request that the host builds from a contract's question.
 
-use alloy_sol_types::{SolEvent, SolType, sol_data};
+use alloy_sol_types::{SolType, sol_data};
 
 use crate::codec::Malformed;
-use crate::{Address, B256, EventLog, Payload, SourceError, U256, keccak256};
-
-/// The part of `AvsBase` that plugins use.
-pub(super) mod base {
-    alloy_sol_types::sol! {
-        struct Question {
-            uint32 index;
-            uint32 createdBlock;
-            uint64 deadline;
-            address consumer;
-            uint32 callbackGas;
-            bytes request;
-        }
-
-        event Asked(uint32 indexed index, Question question);
-
-        function answer(Question question, bytes response, bytes proof) external;
-        function isAnswered(uint32 index) external view returns (bool);
-    }
-}
-
-/// The bytes of a question's hash that the contract's `avsSchemaHash` replaces.
-const SCHEMA_MASK: B256 = B256::new(U256::from_limbs([0xffff_ffff, 0, 0, 0]).to_be_bytes());
+use crate::{Address, Payload};
 
 /// What a contract records about a question, beside the request. The digest covers all of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,10 +39,21 @@ impl<R: Clone + SolType<RustType = R>> Payload for Envelope<R> {
         abi_encode::<Fields<R>>(&fields)
     }
 
+    /// Accepts only the canonical encoding. The host copies the contract's bytes without knowing their types, and
+    /// operators sign those bytes, so the plugin must not answer a lossy reading of them.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let malformed = |_| Malformed::new("expected abi.encode of the question in the plugin's schema");
-        let (contract, index, created_block, deadline, consumer, callback_gas, request) =
-            <Fields<R> as SolType>::abi_decode_validate(bytes).map_err(malformed)?;
+        let malformed = |cause| {
+            Malformed::new(format_args!(
+                "{cause}; the contract must pass abi.encode of the request in its event Schema, and strings must be \
+                 valid UTF-8"
+            ))
+        };
+        let fields = <Fields<R> as SolType>::abi_decode_validate(bytes)
+            .map_err(|_| malformed("it does not have the types of the plugin's schema"))?;
+        if abi_encode::<Fields<R>>(&fields) != bytes {
+            return Err(malformed("its encoding is not canonical"));
+        }
+        let (contract, index, created_block, deadline, consumer, callback_gas, request) = fields;
         Ok(Self { origin: Origin { contract, index, created_block, deadline, consumer, callback_gas }, request })
     }
 }
@@ -72,51 +61,4 @@ impl<R: Clone + SolType<RustType = R>> Payload for Envelope<R> {
 /// Encodes without a bound on alloy's private trait `SolTypeValue`, which `RustType` implies.
 fn abi_encode<T: SolType>(value: &T::RustType) -> Vec<u8> {
     T::abi_encode(value)
-}
-
-impl<R: Payload> Envelope<R> {
-    /// Reads an `Asked` event. The contract has stored the hash of the request's bytes, so a request that would be
-    /// encoded differently could never be answered.
-    pub(super) fn from_event(log: &EventLog) -> Result<Self, SourceError> {
-        let question = base::Asked::decode_raw_log_validate(log.topics.iter().copied(), &log.data)
-            .map_err(|_| SourceError::InvalidTrigger("the event does not have the fields of Asked".to_owned()))?
-            .question;
-        let request = R::decode_canonical(&question.request).map_err(|error| {
-            SourceError::InvalidTrigger(format!(
-                "the request of question {} is {error}; the contract must pass abi.encode of the request in its \
-                 event Schema, and strings must be valid UTF-8",
-                question.index
-            ))
-        })?;
-        let origin = Origin {
-            contract: log.address,
-            index: question.index,
-            created_block: question.createdBlock,
-            deadline: question.deadline,
-            consumer: question.consumer,
-            callback_gas: question.callbackGas,
-        };
-        Ok(Self { origin, request })
-    }
-
-    pub(super) fn question(&self) -> base::Question {
-        base::Question {
-            index: self.origin.index,
-            createdBlock: self.origin.created_block,
-            deadline: self.origin.deadline,
-            consumer: self.origin.consumer,
-            callbackGas: self.origin.callback_gas,
-            request: self.request.encode().into(),
-        }
-    }
-
-    /// Equals `AvsBase.digest`.
-    pub(super) fn digest(&self, chain_id: u64, schema: &str, response: &[u8]) -> B256 {
-        let mut question = keccak256(abi_encode::<base::Question>(&self.question()));
-        if let Some(stated) = schema.rsplit_once(" // ").and_then(|(_, hash)| hash.parse::<B256>().ok()) {
-            question = (question & !SCHEMA_MASK) | (stated & SCHEMA_MASK);
-        }
-        let preimage = (U256::from(chain_id), self.origin.contract, question, keccak256(response));
-        keccak256(alloy_sol_types::SolValue::abi_encode(&preimage))
-    }
 }

@@ -1,20 +1,23 @@
 use eigenshift_guest::alloy_primitives::hex;
 use eigenshift_guest::codec::Text;
+use eigenshift_guest::glue::Adapter;
 use eigenshift_guest::onchain::{Callbacks, Context, Contract, Envelope, Logic, Observer};
 use eigenshift_guest::testing::{FakeChain, observed};
+use eigenshift_guest::wit::lifecycle::eigenshift::avs::types as wire;
+use eigenshift_guest::wit::lifecycle::exports::eigenshift::avs::task_lifecycle::{Guest as _, PeerResponse};
+use eigenshift_guest::wit::observer::exports::eigenshift::observation::observer::{self, Guest as _};
 use eigenshift_guest::{
-    Address, Avs, B256, BlockId, Certificate, Chain, Decision, EventFilter, EventLog, Observe, Observed, Payload, Plan,
-    Question, ResponseKey, Service, SourceError, Task, TaskError, TaskSource, TaskSubmission, Transaction, Trigger,
-    U256, abi_payload, median, sol,
+    Address, B256, BlockId, Chain, EventFilter, EventLog, Observe, Observed, Payload, Plan, Question, Service,
+    SourceError, Task, TaskError, TaskSource, Transaction, Trigger, U256, abi_payload, median, sol,
 };
+
+type Exports<L> = Adapter<Callbacks<L>>;
 
 sol! {
     struct Number { uint256 value; }
     struct Leg { string flight; uint64 departure; }
     struct Claim { address insurer; string policy; Leg[] legs; }
     struct Verdict { uint32[] delays; string note; }
-
-    function isAnswered(uint32 index) external view returns (bool);
 }
 abi_payload!(Number, Claim, Verdict);
 
@@ -92,17 +95,6 @@ fn service(service_manager: Address) -> Service {
     Service { avs: "test".to_owned(), chain_id: 1, service_manager }
 }
 
-fn event<L: Logic>() -> EventLog {
-    EventLog {
-        address: CONTRACT,
-        topics: vec![B256::from_slice(&vector::<L>("topic0")), B256::with_last_byte(4)],
-        data: vector::<L>("event"),
-        block: BLOCK,
-        transaction_hash: B256::ZERO,
-        log_index: 0,
-    }
-}
-
 fn plan<L: Logic>(trigger: &Trigger) -> Result<Plan<Envelope<L::Request>>, SourceError> {
     Callbacks::<L>::on_trigger(&service(CONTRACT), &BLOCK, trigger, &FakeChain::new().chain())
 }
@@ -118,59 +110,84 @@ fn task<L: Logic>() -> Task<Envelope<L::Request>> {
     }
 }
 
+fn wire_task(request: Vec<u8>) -> wire::Task {
+    wire::Task {
+        index: 77,
+        request,
+        service: wire::Service { avs: "test".to_owned(), chain_id: 1, service_manager: OTHER_CONTRACT.to_vec() },
+        reference_block: wire::BlockId { number: BLOCK.number, hash: BLOCK.hash.to_vec() },
+        reference_time: 0,
+    }
+}
+
 fn assert_vector<L: Logic>() {
-    let Ok(Plan::Create { request, keys_expected: 1, .. }) = plan::<L>(&Trigger::Event(event::<L>())) else {
-        panic!("no task");
-    };
-    assert_eq!(request.encode(), vector::<L>("request"));
-
-    let task = task::<L>();
-    let fake = FakeChain::new().answer(CONTRACT, &isAnsweredCall { index: 4 }, None, &true);
-    let chain = fake.chain();
-    let response = Callbacks::<L>::on_task_request(&task, &chain).unwrap().remove(0);
-    assert_eq!(response.encode(), vector::<L>("payload"));
-    let digest = Callbacks::<L>::digest(&task, &response);
-    assert_eq!(digest.to_vec(), vector::<L>("digest"));
-
-    assert_eq!(Callbacks::<L>::submit(&task, &[], false, &BLOCK, &chain), Ok(Decision::NotYet));
-    let signed = Certificate { key: ResponseKey::single(), response, digest, quorums: vec![0], proof: vec![1, 2, 3] };
-    let answer = Transaction { to: CONTRACT, data: vector::<L>("calldata"), value: U256::ZERO };
-    assert_eq!(Callbacks::<L>::submit(&task, &[signed], false, &BLOCK, &chain), Ok(Decision::Submit(answer)));
-    assert_eq!(Callbacks::<L>::is_answered(&task, &BLOCK, &chain), Ok(true));
+    let responses = Exports::<L>::on_task_request(wire_task(vector::<L>("request"))).unwrap();
+    assert_eq!(responses, [vector::<L>("payload")]);
 }
 
 #[test]
-fn request_digest_and_calldata_equal_those_of_another_implementation() {
+fn request_and_response_equal_those_of_another_implementation() {
     assert_vector::<Squares>();
     assert_vector::<Flights>();
 }
 
 #[test]
-fn a_task_has_its_questions_index_unless_the_plugin_lists_contracts() {
-    let filter = |address| EventFilter { address, topics0: vec![event::<Flights>().topics[0]] };
-    assert_eq!(Callbacks::<Flights>::event_filters(&service(CONTRACT)), [filter(CONTRACT)]);
-    assert!(matches!(plan::<Flights>(&Trigger::Event(event::<Flights>())), Ok(Plan::Create { index: Some(4), .. })));
+fn the_filters_are_the_listed_contracts_without_a_topic() {
+    let filter = |address| EventFilter { address, topics0: Vec::new() };
+    assert_eq!(Callbacks::<Flights>::event_filters(&service(CONTRACT)), []);
     assert_eq!(Callbacks::<Squares>::event_filters(&service(CONTRACT)), [filter(OTHER_CONTRACT), filter(CONTRACT)]);
-    assert!(matches!(plan::<Squares>(&Trigger::Event(event::<Squares>())), Ok(Plan::Create { index: None, .. })));
 }
 
 #[track_caller]
-fn assert_refused<L: Logic>(log: EventLog, cause: &str) {
-    let Err(SourceError::InvalidTrigger(why)) = plan::<L>(&Trigger::Event(log)) else { panic!("not refused") };
-    assert!(why.contains(cause), "{why}");
+fn assert_refused<T>(result: Result<T, wire::TaskError>) {
+    let Err(wire::TaskError::InvalidTask(why)) = result else { panic!("not refused") };
+    assert!(why.contains("must pass abi.encode of the request in its event Schema"), "{why}");
 }
 
 #[test]
-fn an_event_that_cannot_be_answered_is_refused_with_its_cause() {
-    assert_refused::<Flights>(EventLog { address: OTHER_CONTRACT, ..event::<Flights>() }, "not among the contracts");
-    assert_refused::<Flights>(EventLog { data: vec![0; 31], ..event::<Flights>() }, "fields of Asked");
-    assert_refused::<Flights>(event::<Squares>(), "expected abi.encode of Claim");
-    // The first word of a claim is a valid number.
-    assert_refused::<Squares>(event::<Flights>(), "the request of question 4");
-    let mut log = event::<Flights>();
-    let at = log.data.windows(4).position(|bytes| bytes == b"rich").unwrap();
-    log.data[at] = 0xff;
-    assert_refused::<Flights>(log, "UTF-8");
+fn a_request_that_is_not_canonical_is_an_invalid_task() {
+    let valid = vector::<Flights>("request");
+    let text_at = valid.windows(4).position(|bytes| bytes == b"rich").unwrap();
+    let with_byte = |at: usize, byte| [&valid[..at], &[byte], &valid[at + 1..]].concat();
+    let trailing = [valid.as_slice(), &[0; 32]].concat();
+    let dirty_padding = with_byte(valid.len() - 1, 1);
+    let invalid_utf8 = with_byte(text_at, 0xff);
+    let odd_offset = [&B256::with_last_byte(64)[..], &[0; 32], &valid[32..]].concat();
+    for request in [Vec::new(), vector::<Squares>("request"), trailing, dirty_padding, invalid_utf8, odd_offset] {
+        assert_refused(Exports::<Flights>::on_task_request(wire_task(request)));
+    }
+}
+
+#[test]
+fn an_observer_refuses_such_a_request_too() {
+    for request in [Vec::new(), [vector::<Squares>("request"), vec![0; 32]].concat()] {
+        let task = wire_task(request);
+        assert_refused(Exports::<Squares>::combine(task.clone(), Vec::new()));
+        let wire::Task { request, service, reference_block, reference_time, .. } = task;
+        let question = observer::Question { request, service, reference_block, reference_time };
+        assert_refused(Exports::<Squares>::observe(question));
+    }
+}
+
+#[test]
+fn the_callbacks_that_the_host_replaces_name_the_build_command() {
+    const TEXT: &str = "the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built";
+    let log = EventLog {
+        address: CONTRACT,
+        topics: Vec::new(),
+        data: Vec::new(),
+        block: BLOCK,
+        transaction_hash: B256::ZERO,
+        log_index: 0,
+    };
+    assert!(matches!(plan::<Squares>(&Trigger::Event(log)), Err(SourceError::Other(why)) if why == TEXT));
+
+    let task = wire_task(vector::<Squares>("request"));
+    let payload = vector::<Squares>("payload");
+    let signed = Exports::<Squares>::on_submit_task_to_leader(task.clone(), vec![payload.clone()]);
+    assert!(matches!(signed, Err(wire::TaskError::Other(why)) if why == TEXT));
+    let response = PeerResponse { operator_id: vec![0; 32], payload, extension: Vec::new() };
+    assert_eq!(Exports::<Squares>::on_leader_process_task_response(task, response).unwrap_err().message, TEXT);
 }
 
 #[test]
