@@ -1,19 +1,16 @@
 package onchain
 
 import (
-	"encoding/hex"
-	"fmt"
-	"slices"
-	"strings"
+	"errors"
 
-	"eigenshift/abi"
 	"eigenshift/avs"
-	"eigenshift/chain"
 	"eigenshift/source"
-	"eigenshift/submit"
 )
 
-// callbacks implements avs.Plugin, source.Source and submit.Submitter.
+// errUnmarked ends the callbacks that the host replaces in a component that eigenshift plugin build has marked.
+var errUnmarked = errors.New("the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built")
+
+// callbacks implements avs.Plugin and source.Source.
 type callbacks[Req, Resp any] struct {
 	avs.Defaults[Question[Req], Resp]
 	plugin  Plugin[Req, Resp]
@@ -33,32 +30,17 @@ func (c callbacks[Req, Resp]) Respond(task avs.Task[Question[Req]]) ([]Resp, err
 	return []Resp{response}, err
 }
 
-func (c callbacks[Req, Resp]) Digest(task avs.Task[Question[Req]], response Resp) avs.Hash {
-	hash := func(values ...any) avs.Hash { return avs.Keccak256(abi.MustEncode(values...)) }
-	question := hash(task.Request.base())
-	// A stated schema hash replaces the last four bytes of the question's hash.
-	_, digits, _ := strings.Cut(c.plugin.Schema, " // 0x")
-	if stated, err := hex.DecodeString(digits); err == nil && len(stated) == len(question) {
-		copy(question[28:], stated[28:])
-	}
-	return hash(task.Service.ChainID, task.Request.Origin.Contract, question, hash(response))
-}
+// Digest cannot return an error. Both callbacks that the host replaces for signing call it.
+func (callbacks[Req, Resp]) Digest(avs.Task[Question[Req]], Resp) avs.Hash { panic(errUnmarked) }
 
-// contracts returns the contracts that ask, and whether the plugin has listed them.
-func (c callbacks[Req, Resp]) contracts(service avs.Service) ([]avs.Address, bool) {
-	if c.plugin.Contracts != nil {
-		if listed := c.plugin.Contracts(service); len(listed) > 0 {
-			return listed, true
-		}
-	}
-	return []avs.Address{service.ServiceManager}, false
-}
-
+// EventFilters leaves two things to the host: the topic, and the service manager in place of an empty list.
 func (c callbacks[Req, Resp]) EventFilters(service avs.Service) []source.Filter {
-	contracts, _ := c.contracts(service)
-	filters := make([]source.Filter, len(contracts))
-	for i, contract := range contracts {
-		filters[i] = source.Filter{Address: contract, Topics0: []avs.Hash{abi.Topic(askedEvent)}}
+	if c.plugin.Contracts == nil {
+		return nil
+	}
+	var filters []source.Filter
+	for _, contract := range c.plugin.Contracts(service) {
+		filters = append(filters, source.Filter{Address: contract})
 	}
 	return filters
 }
@@ -66,58 +48,14 @@ func (c callbacks[Req, Resp]) EventFilters(service avs.Service) []source.Filter 
 func (c callbacks[Req, Resp]) OnTrigger(
 	service avs.Service, _ avs.BlockID, trigger source.Trigger,
 ) (source.Plan[Question[Req]], error) {
+	if _, isEvent := trigger.(source.Event); isEvent {
+		return source.Plan[Question[Req]]{}, errUnmarked
+	}
 	// Only events create tasks. Otherwise a leader could have a real question answered at a block of its choice.
-	event, ok := trigger.(source.Event)
-	if !ok {
-		return c.ask(service, trigger)
-	}
-	var none source.Plan[Question[Req]]
-	contracts, isListed := c.contracts(service)
-	if !slices.Contains(contracts, event.Address) {
-		return none, avs.InvalidTask("%v is not among the contracts that this plugin answers", event.Address)
-	}
-	question, err := questionOf[Req](event.Log)
-	switch {
-	case err != nil:
-		return none, err
-	case isListed:
-		return source.Create(question), nil
-	}
-	return source.CreateAt(question.Origin.Index, question), nil
-}
-
-func (c callbacks[Req, Resp]) ask(service avs.Service, trigger source.Trigger) (source.Plan[Question[Req]], error) {
 	if c.plugin.Ask != nil {
 		if transaction, err := c.plugin.Ask(service, trigger); err != nil || transaction != nil {
 			return source.Plan[Question[Req]]{Transaction: transaction}, err
 		}
 	}
 	return source.Ignore[Question[Req]]("only the contract's questions create tasks: call the contract"), nil
-}
-
-func (callbacks[Req, Resp]) Submit(
-	task avs.Task[Question[Req]], certificates []submit.Certificate[Resp], _ bool, _ avs.BlockID,
-) (avs.Transaction, error) {
-	if len(certificates) == 0 {
-		return avs.Transaction{}, submit.ErrNotYet
-	}
-	response := abi.MustEncode(certificates[0].Response)
-	data, err := abi.EncodeCall(answerFunction, task.Request.base(), response, certificates[0].Proof)
-	return avs.Transaction{To: task.Request.Origin.Contract, Data: data}, err
-}
-
-func (callbacks[Req, Resp]) IsAnswered(task avs.Task[Question[Req]], _ avs.BlockID) (bool, error) {
-	data, err := abi.EncodeCall(isAnsweredFunction, task.Request.Origin.Index)
-	if err != nil {
-		return false, err
-	}
-	result, err := chain.Call(task.Request.Origin.Contract, data)
-	if err != nil {
-		return false, err
-	}
-	var answered bool
-	if err := abi.Decode(result, &answered); err != nil {
-		return false, fmt.Errorf("decoding the result of isAnswered: %w", err)
-	}
-	return answered, nil
 }

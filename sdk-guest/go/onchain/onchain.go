@@ -1,5 +1,5 @@
-// Package onchain answers the questions of a contract that inherits AvsBase. It supplies the event filter, the trigger,
-// the digest and the submission. List chain in the imports of avs.toml.
+// Package onchain answers the questions of a contract that inherits AvsBase. The node turns them into tasks, computes
+// the digest, and submits the answer. It does so only for a component that eigenshift plugin build has built.
 //
 // eigenshift plugin build generates package bindings from the contract. The author writes one function:
 //
@@ -15,7 +15,6 @@ import (
 
 	"eigenshift/avs"
 	"eigenshift/source"
-	"eigenshift/submit"
 )
 
 // Plugin describes a plugin for a contract whose event Schema has the structs Req and Resp. The generated bindings
@@ -49,5 +48,4 @@ func Register[Req, Resp any](plugin Plugin[Req, Resp], respond func(Req, Context
 	all := callbacks[Req, Resp]{plugin: plugin, respond: respond}
 	avs.Register(all)
 	source.Register(all)
-	submit.Register(all)
 }

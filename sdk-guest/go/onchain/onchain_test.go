@@ -7,14 +7,15 @@ import (
 	"errors"
 	"math/big"
 	"os"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
-	"eigenshift/abi"
 	"eigenshift/avs"
 	"eigenshift/avstest"
+	"eigenshift/internal/codec"
 	"eigenshift/source"
-	"eigenshift/submit"
 )
 
 type (
@@ -49,11 +50,6 @@ func vector(name, key string) []byte {
 	return must(hex.DecodeString(all[name].(map[string]any)[key].(string)[2:]))
 }
 
-func asked(name string) source.Event {
-	topics := []avs.Hash{avs.Hash(vector(name, "topic0")), {31: 4}}
-	return source.Event{Log: avs.Log{Address: service.ServiceManager, Topics: topics, Data: vector(name, "event")}}
-}
-
 func checkVector[Req, Resp any](t *testing.T, name string, response Resp) {
 	plugin := callbacks[Req, Resp]{respond: func(_ Req, context Context) (Resp, error) {
 		want := Origin{service.ServiceManager, 4, 9, 1_700_086_400, avs.Address{19: 8}, 1_000_000}
@@ -62,73 +58,68 @@ func checkVector[Req, Resp any](t *testing.T, name string, response Resp) {
 		}
 		return response, nil
 	}}
-	planned := must(plugin.OnTrigger(service, avs.BlockID{}, asked(name))).Task
-	task := avs.Task[Question[Req]]{Index: *planned.Index, Request: planned.Request, Service: service}
-	signed := must(avstest.Run(plugin, task))[0]
-	certificates := []submit.Certificate[Resp]{{Response: signed.Response, Proof: []byte{1, 2, 3}}}
-	for key, got := range map[string][]byte{
-		"topic0":   plugin.EventFilters(service)[0].Topics0[0][:],
-		"request":  must(avs.Encode(task.Request)),
-		"payload":  signed.Payload,
-		"digest":   signed.Digest[:],
-		"calldata": must(plugin.Submit(task, certificates, false, avs.BlockID{})).Data,
-	} {
-		if !bytes.Equal(got, vector(name, key)) {
-			t.Errorf("%s of %s: got %x", key, name, got)
-		}
-	}
-	if task.Index != 4 || string(signed.Key) != "0" {
-		t.Errorf("got task %d with the key %q", task.Index, signed.Key)
-	}
-	if _, _, err := avs.Verify(plugin, task, avs.Peer{}, append(signed.Payload, 0)); err == nil {
-		t.Error("a padded payload was accepted")
-	}
-	if _, err := plugin.Submit(task, nil, false, avs.BlockID{}); !errors.Is(err, submit.ErrNotYet) {
-		t.Errorf("without a certificate: got %v", err)
+	question := must(codec.DecodeRequest[Question[Req]](vector(name, "request")))
+	responses := must(plugin.Respond(avs.Task[Question[Req]]{Index: 77, Request: question, Service: service}))
+	if got := must(codec.EncodeResponses(responses)); len(got) != 1 || !bytes.Equal(got[0], vector(name, "payload")) {
+		t.Errorf("%s: got %x", name, got)
 	}
 }
 
-func TestAllBytesFromEventToAnswerEqualThoseOfEthers(t *testing.T) {
+func TestRequestAndResponseEqualThoseOfEthers(t *testing.T) {
 	checkVector[number](t, "squares", number{big.NewInt(144)})
 	checkVector[claim](t, "flights", verdict{[]uint32{135, 1440}, "verspätet"})
 }
 
-func TestAnEventThatCannotBeAnsweredIsRefusedWithItsCause(t *testing.T) {
-	with := func(request []byte) []byte { return abi.MustEncode(baseQuestion{Request: request}) }
-	for cause, spoil := range map[string]func(*avs.Log){
-		"not among":     func(log *avs.Log) { log.Address = avs.Address{} },
-		"not Asked":     func(log *avs.Log) { log.Topics = nil },
-		"not decodable": func(log *avs.Log) { log.Data = nil },
-		"too short":     func(log *avs.Log) { log.Data = with(nil) },
-		"UTF-8":         func(log *avs.Log) { log.Data = with(abi.MustEncode(claim{Policy: "\xff"})) },
-		"canonical":     func(log *avs.Log) { log.Data = with(append(abi.MustEncode(claim{}), 0)) },
+// The exports on-task-request, observe and combine all decode with DecodeRequest.
+func TestARequestThatIsNotCanonicalIsAnInvalidTask(t *testing.T) {
+	valid := vector("flights", "request")
+	word := func(last byte) []byte { return append(make([]byte, 31), last) }
+	for name, request := range map[string][]byte{
+		"empty":          nil,
+		"other types":    vector("squares", "request"),
+		"trailing bytes": slices.Concat(valid, word(0)),
+		"dirty padding":  slices.Concat(valid[:len(valid)-1], []byte{1}),
+		"odd offset":     slices.Concat(word(64), word(0), valid[32:]),
+		"invalid UTF-8":  bytes.Replace(valid, []byte("LH"), []byte("\xffH"), 1),
 	} {
-		event := asked("flights")
-		spoil(&event.Log)
-		_, err := callbacks[claim, verdict]{}.OnTrigger(service, avs.BlockID{}, event)
-		if !errors.Is(err, avs.ErrInvalidTask) || !strings.Contains(err.Error(), cause) {
-			t.Errorf("%s: got %v", cause, err)
+		_, err := codec.DecodeRequest[Question[claim]](request)
+		if !errors.Is(err, avs.ErrInvalidTask) || !strings.Contains(err.Error(), "must pass abi.encode of the request") {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }
 
-func TestWithSeveralContractsTheClusterNumbersTasksAndTheAskerGetsTheAnswer(t *testing.T) {
+func TestTheFiltersAreTheListedContractsWithoutATopic(t *testing.T) {
 	var plugin callbacks[claim, verdict]
-	plugin.plugin.Contracts = func(avs.Service) []avs.Address { return []avs.Address{{1}, {2}} }
-	event := asked("flights")
-	event.Address = avs.Address{2}
-	planned := must(plugin.OnTrigger(service, avs.BlockID{}, event)).Task
-	task := avstest.Task(77, planned.Request)
-	sent := must(plugin.Submit(task, []submit.Certificate[verdict]{{}}, false, avs.BlockID{}))
-	if planned.Index != nil || len(plugin.EventFilters(service)) != 2 || sent.To != event.Address {
-		t.Errorf("got %v, and a transaction to %v", planned, sent.To)
+	if got := plugin.EventFilters(service); len(got) != 0 {
+		t.Errorf("without the hook: got %v", got)
 	}
-	call := must(abi.EncodeCall("isAnswered(uint32)", uint32(4)))
-	for _, want := range []bool{false, true} {
-		avstest.NewHost(t).OnCall(event.Address, call, abi.MustEncode(want))
-		if got, err := plugin.IsAnswered(task, avs.BlockID{}); err != nil || got != want {
-			t.Errorf("got %v, %v; want %v", got, err, want)
-		}
+	plugin.plugin.Contracts = func(avs.Service) []avs.Address { return []avs.Address{{1}, {2}} }
+	want := []source.Filter{{Address: avs.Address{1}}, {Address: avs.Address{2}}}
+	if got := plugin.EventFilters(service); !reflect.DeepEqual(got, want) {
+		t.Errorf("with the hook: got %v", got)
+	}
+}
+
+func TestTheCallbacksThatTheHostReplacesNameTheBuildCommand(t *testing.T) {
+	var plugin callbacks[bool, bool]
+	if _, err := plugin.OnTrigger(service, avs.BlockID{}, source.Event{}); !errors.Is(err, errUnmarked) {
+		t.Errorf("an event: got %v", err)
+	}
+	task := avstest.Task(0, Question[bool]{})
+	payload := must(avs.Encode(true))
+	for name, call := range map[string]func(){
+		"Prepare": func() { _, _ = avs.Prepare(plugin, task, [][]byte{payload}) },
+		"Verify":  func() { _, _, _ = avs.Verify(plugin, task, avs.Peer{}, payload) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			defer func() {
+				if got := recover(); got != errUnmarked {
+					t.Errorf("got %v", got)
+				}
+			}()
+			call()
+		})
 	}
 }
 

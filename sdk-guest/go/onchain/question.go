@@ -1,17 +1,11 @@
 package onchain
 
 import (
+	"bytes"
+	"fmt"
+
 	"eigenshift/abi"
 	"eigenshift/avs"
-	"eigenshift/internal/codec"
-)
-
-// The signatures of AvsBase.
-const (
-	questionTuple      = "(uint32,uint32,uint64,address,uint32,bytes)"
-	askedEvent         = "Asked(uint32," + questionTuple + ")"
-	answerFunction     = "answer(" + questionTuple + ",bytes,bytes)"
-	isAnsweredFunction = "isAnswered(uint32)"
 )
 
 // Origin says who asked a question, and when.
@@ -30,36 +24,18 @@ type Question[Req any] struct {
 	Request Req
 }
 
-// baseQuestion is the struct Question of AvsBase.
-type baseQuestion struct {
-	Index        uint32
-	CreatedBlock uint32
-	Deadline     uint64
-	Consumer     avs.Address
-	CallbackGas  uint32
-	Request      []byte
-}
+// MarshalBinary returns abi.encode of the question.
+func (q Question[Req]) MarshalBinary() ([]byte, error) { return abi.Encode(q) }
 
-// base cannot fail for a question that has been decoded.
-func (q Question[Req]) base() baseQuestion {
-	o := q.Origin
-	return baseQuestion{o.Index, o.CreatedBlock, o.Deadline, o.Consumer, o.CallbackGas, abi.MustEncode(q.Request)}
-}
-
-func questionOf[Req any](event avs.Log) (Question[Req], error) {
-	if len(event.Topics) != 2 || event.Topics[0] != abi.Topic(askedEvent) {
-		return Question[Req]{}, avs.InvalidTask("the event is not Asked of AvsBase")
+// UnmarshalBinary accepts only what MarshalBinary returns. The host copies the contract's bytes without knowing their
+// types, and operators sign those bytes, so the plugin must not answer a lossy reading of them.
+func (q *Question[Req]) UnmarshalBinary(data []byte) error {
+	const fix = "the contract must pass abi.encode of the request in its event Schema, and strings must be valid UTF-8"
+	if err := abi.Decode(data, q); err != nil {
+		return fmt.Errorf("%w; %s", err, fix)
 	}
-	q, err := codec.DecodeCanonical[baseQuestion](event.Data)
-	if err != nil {
-		return Question[Req]{}, avs.InvalidTask("the event Asked is %v", err)
+	if again, err := q.MarshalBinary(); err != nil || !bytes.Equal(again, data) {
+		return fmt.Errorf("its encoding is not canonical; %s", fix)
 	}
-	// The contract has hashed these bytes, so it would refuse an answer with another encoding.
-	request, err := codec.DecodeCanonical[Req](q.Request)
-	if err != nil {
-		const fix = "pass abi.encode of the first struct in Schema to _ask, and rebuild the plugin"
-		return Question[Req]{}, avs.InvalidTask("the request of question %d is %v; %s", q.Index, err, fix)
-	}
-	origin := Origin{event.Address, q.Index, q.CreatedBlock, q.Deadline, q.Consumer, q.CallbackGas}
-	return Question[Req]{origin, request}, nil
+	return nil
 }
