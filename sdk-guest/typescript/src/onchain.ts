@@ -1,15 +1,14 @@
-// Answers the questions of a contract that extends `AvsBase`: the event `Asked` creates a task, operators sign the
-// contract's `digest`, and a transaction calls `answer`.
+// Answers the questions of a contract that extends `AvsBase`. The node turns them into tasks, computes the digest, and
+// submits the answer. It does so only for a component that `eigenshift plugin build` has built.
 
 import * as abi from './abi.js';
-import { type Address, type Hex, keccak256, toBytes, toHex } from './bytes.js';
-import { type Codec, NonCanonical, decodeCanonical } from './codec.js';
+import { type Address, toHex } from './bytes.js';
+import type { Codec } from './codec.js';
 import type { Observed } from './combine.js';
 import type { Common, Options, Source } from './definition.js';
-import { InvalidTask, messageOf } from './errors.js';
-import { chain } from './host/chain.js';
+import { Failure, Malformed, messageOf } from './errors.js';
 import { type Plugin, plugin } from './plugin.js';
-import type { EventLog, Question, Service, Transaction, Trigger } from './types.js';
+import type { Question, Service, Transaction, Trigger } from './types.js';
 
 /** A contract's types. `src/bindings.ts` exports them as `contract`. */
 export interface Contract<Request, Response> {
@@ -62,19 +61,14 @@ interface Observer<Request, Response, Observation> {
 export type Logic<Request, Response, Observation = unknown> =
   Hooks & (Responder<Request, Response> | Observer<Request, Response, Observation>);
 
-const HEADER = {
+const ORIGIN = {
+  service: abi.address,
   index: abi.uint(32),
   createdBlock: abi.uint(32),
   deadline: abi.uint(64),
   consumer: abi.address,
   callbackGas: abi.uint(32),
 };
-const QUESTION = abi.struct({ ...HEADER, request: abi.bytes });
-const HASH = abi.fixedBytes(32);
-const SIGNED = abi.struct({ chainId: abi.uint(256), service: abi.address, question: HASH, response: HASH });
-const ASKED = abi.topic(`Asked(uint32,${QUESTION.canonical})`);
-const answer = abi.call('answer', QUESTION, abi.bytes, abi.bytes);
-const isAnswered = abi.call('isAnswered', HEADER.index);
 
 /** Defines the plugin of a contract that extends `AvsBase`. */
 export function onchain<Request, Response, Observation>(
@@ -97,13 +91,12 @@ function context({ request, service, referenceBlock, referenceTime }: Question<A
   return { question: request, service, referenceBlock, referenceTime };
 }
 
-/** A stated schema hash replaces the last four bytes of a question's hash. */
-function withSchema(question: Hex, schema: string): Hex {
-  return schema.includes(' // ') ? `0x${question.slice(2, -8)}${schema.slice(-8)}` : question;
+/** Ends the callbacks that the host replaces in a component that `eigenshift plugin build` has marked. */
+function unmarked(): never {
+  throw new Failure('the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built');
 }
 
 function common<Q, R>(contract: Contract<Q, R>, hooks: Hooks): Common<Asked<Q>, R, unknown> {
-  const questionOf = (asked: Asked<Q>) => ({ ...asked, request: toHex(contract.request.encode(asked.request)) });
   const { name, version, rotation, directory } = hooks;
   return {
     name,
@@ -111,57 +104,44 @@ function common<Q, R>(contract: Contract<Q, R>, hooks: Hooks): Common<Asked<Q>, 
     rotation,
     directory,
     schema: contract.schema,
-    request: abi.struct<Asked<Q>>({ service: abi.address, ...HEADER, request: contract.request }),
+    request: asked(contract.request),
     response: contract.response,
-    digest: (task, response) => keccak256(SIGNED.encode({
-      chainId: task.service.chainId,
-      service: task.request.service,
-      question: withSchema(keccak256(QUESTION.encode(questionOf(task.request))), contract.schema),
-      response: keccak256(contract.response.encode(response)),
-    })),
-    source: source(contract.request, hooks),
-    submission: {
-      submit({ request }, [certificate]) {
-        if (!certificate) return 'not-yet';
-        const response = toHex(contract.response.encode(certificate.response));
-        return { submit: { to: request.service, data: answer(questionOf(request), response, certificate.proof) } };
-      },
-      isAnswered: ({ request }) =>
-        decodeCanonical(abi.bool, chain.call(request.service, isAnswered(request.index)), 'the result of isAnswered'),
-    },
+    digest: unmarked,
+    source: source(hooks),
   };
 }
 
-function source<Q>(request: Codec<Q>, hooks: Hooks): Source<Asked<Q>> {
-  const listed = (service: Service) => (hooks.contracts?.(service) ?? []).map((one) => abi.address.from(one));
-  const watched = (contracts: Address[], service: Service) => (contracts.length ? contracts : [service.serviceManager]);
+/**
+ * Accepts only the canonical encoding. The host copies the contract's bytes without knowing their types, and operators
+ * sign those bytes, so the plugin must not answer a lossy reading of them.
+ */
+function asked<Q>(request: abi.Type<Q>): Codec<Asked<Q>> {
+  const type = abi.struct<Asked<Q>>({ ...ORIGIN, request });
+  const fix = 'the contract must pass abi.encode of the request in its event Schema, and strings must be valid UTF-8';
   return {
-    eventFilters: (service) => watched(listed(service), service).map((address) => ({ address, topics0: [ASKED] })),
-    onTrigger(trigger, service) {
-      if (trigger.kind !== 'event') {
-        const transact = hooks.ask?.(trigger, service);
-        return transact ? { transact } : { ignore: "only the contract's questions create tasks" };
+    schema: type.schema,
+    encode: (value) => type.encode(value),
+    decode(bytes) {
+      try {
+        const value = type.decode(bytes);
+        if (toHex(type.encode(value)) === toHex(bytes)) return value;
+      } catch (error) {
+        throw new Malformed(`${messageOf(error)}; ${fix}`);
       }
-      const contracts = listed(service);
-      const { event } = trigger;
-      if (!watched(contracts, service).includes(event.address)) {
-        throw new InvalidTask(`the plugin does not answer the contract ${event.address}`);
-      }
-      const asked = decodeEvent(request, event);
-      // Each contract counts from 0, so the cluster numbers the tasks of listed contracts.
-      return { create: asked, index: contracts.length ? undefined : asked.index };
+      throw new Malformed(`its encoding is not canonical; ${fix}`);
     },
   };
 }
 
-function decodeEvent<Q>(codec: Codec<Q>, { address, topics, data }: EventLog): Asked<Q> {
-  if (topics.length !== 2 || topics[0] !== ASKED) throw new InvalidTask('the event is not Asked of AvsBase');
-  try {
-    const question = QUESTION.decode(data);
-    const request = decodeCanonical(codec, toBytes(question.request), `the request of question ${question.index}`);
-    return { ...question, service: address, request };
-  } catch (error) {
-    const cause = error instanceof NonCanonical ? 'a string has invalid UTF-8, or ' : '';
-    throw new InvalidTask(`${messageOf(error)}: ${cause}the contract's types differ from the bindings`);
-  }
+function source<Q>(hooks: Hooks): Source<Q> {
+  return {
+    // The host supplies the topic, and the service manager in place of an empty list.
+    eventFilters: (service) =>
+      (hooks.contracts?.(service) ?? []).map((one) => ({ address: abi.address.from(one), topics0: [] })),
+    onTrigger(trigger, service) {
+      if (trigger.kind === 'event') return unmarked();
+      const transact = hooks.ask?.(trigger, service);
+      return transact ? { transact } : { ignore: "only the contract's questions create tasks" };
+    },
+  };
 }

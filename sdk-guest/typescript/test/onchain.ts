@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Address, type Hex, type Plugin, abi, onchain, toBytes, toHex } from 'eigenshift';
-import { useHost, witTask } from 'eigenshift/testing';
+import { type Address, type Hex, abi, onchain, toBytes, toHex } from 'eigenshift';
+import { ask, witTask } from 'eigenshift/testing';
 import vectors from '../../testdata/onchain.json' with { type: 'json' };
 
 const bytes = (hex: string) => toBytes(hex as Hex);
@@ -22,45 +22,66 @@ const FLIGHTS = {
 };
 const flights = onchain(FLIGHTS, { respond: () => ({ delays: [135, 1440], note: 'verspätet' }) });
 
-function emit({ exports }: Plugin<unknown, unknown>, data: string, service = blank.service) {
-  const topics = [bytes(vectors.squares.topic0), abi.uint(32).encode(4)];
-  const val = { address: bytes(CONTRACT), topics, data: bytes(data), block, transactionHash: block.hash, logIndex: 0 };
-  return exports.taskSource?.onTrigger(service, block, { tag: 'event', val });
-}
+const observing = onchain(FLIGHTS, {
+  observation: abi.uint(32),
+  observe: ({ legs: { length } }) => length,
+  combine: (_, seen) => ({ delays: seen.map(({ value }) => value), note: '' }),
+});
 
-const elsewhere = { ...blank.service, serviceManager: bytes(OTHER) };
-const listing = onchain(SQUARES, { respond, contracts: () => [OTHER, CONTRACT] });
-
-for (const [name, plugin, vector, service, index] of [
-  ['static types', squares, vectors.squares, blank.service, 4],
-  ['dynamic types', flights, vectors.flights, blank.service, 4],
-  ['several contracts', listing, vectors.squares, elsewhere, undefined],
+for (const [name, plugin, vector] of [
+  ['static types', squares, vectors.squares],
+  ['dynamic types', flights, vectors.flights],
 ] as const) {
-  test(`with ${name}, request, digest and calldata equal those of the other SDKs`, async () => {
-    const { taskLifecycle, taskSubmission } = plugin.exports;
-    const request = bytes(vector.request);
-    assert.deepEqual(emit(plugin, vector.event, service), { tag: 'create', val: { index, request, keysExpected: 1 } });
-
-    const task = { ...blank, index: index ?? 99, request, service };
-    const [signed] = taskLifecycle.onSubmitTaskToLeader(task, await taskLifecycle.onTaskRequest(task));
-    assert.deepEqual([toHex(signed.payload), toHex(signed.digest)], [vector.payload, vector.digest]);
-
-    const certificate = { ...signed, quorums: bytes('0x00'), proof: bytes('0x010203') };
-    const val = { to: bytes(CONTRACT), data: bytes(vector.calldata), value: new Uint8Array(32) };
-    assert.deepEqual(taskSubmission?.submit(task, [], false, block), { tag: 'not-yet' });
-    assert.deepEqual(taskSubmission?.submit(task, [certificate], false, block), { tag: 'submit', val });
-
-    useHost({ chain: { call: (to, data) => abi.bool.encode(to === CONTRACT && data.at(-1) === 4) } });
-    assert.ok(taskSubmission?.isAnswered(task, block));
+  test(`with ${name}, request and response equal those of the other SDKs`, async () => {
+    const payloads = await plugin.exports.taskLifecycle.onTaskRequest({ ...blank, request: bytes(vector.request) });
+    assert.deepEqual(payloads.map(toHex), [vector.payload]);
   });
 }
 
-test('an event that cannot be answered is refused with its cause', () => {
-  const tag = 'invalid-trigger';
-  assert.throws(() => emit(flights, vectors.flights.event.replace('c3bc', 'ffbc')), { tag, val: /invalid UTF-8/ });
-  assert.throws(() => emit(flights, vectors.squares.event), { tag, val: /question 4 is not decodable/ });
-  assert.throws(() => emit(squares, '0x'), { tag });
-  assert.throws(() => emit(squares, vectors.squares.event, elsewhere), { tag, val: /does not answer the contract/ });
+test('`ask` returns the response of a plugin that responds or observes', async () => {
+  assert.deepEqual(await ask(squares, { n: 12n }), { n: 144n });
+  assert.deepEqual(await ask(observing, { insurer: OTHER, policy: '', legs: [] }), { delays: [0], note: '' });
+});
+
+const valid = vectors.flights.request;
+for (const [name, request] of Object.entries({
+  'no bytes': '0x',
+  'other types': vectors.squares.request,
+  'trailing bytes': `${valid}${'00'.repeat(32)}`,
+  'dirty padding': `${valid.slice(0, -2)}01`,
+  'an odd offset': `0x${'40'.padStart(64, '0')}${'00'.repeat(32)}${valid.slice(66)}`,
+  'invalid UTF-8': valid.replace('c3bc', 'ffbc'),
+})) {
+  test(`a request with ${name} is an invalid task`, async () => {
+    const task = { ...blank, request: bytes(request) };
+    const refusal = { tag: 'invalid-task', val: /must pass abi.encode of the request in its event Schema/ };
+    await assert.rejects(flights.exports.taskLifecycle.onTaskRequest(task), refusal);
+    await assert.rejects(async () => observing.exports.observer?.observe(task), refusal);
+    assert.throws(() => observing.exports.observer?.combine(task, []), refusal);
+  });
+}
+
+test('the filters are the listed contracts without a topic', () => {
+  const filters = ({ exports }: typeof squares) => exports.taskSource?.eventFilters(blank.service);
+  assert.deepEqual(filters(squares), []);
+  const listing = onchain(SQUARES, { respond, contracts: () => [OTHER, CONTRACT] });
+  assert.deepEqual(filters(listing), [OTHER, CONTRACT].map((one) => ({ address: bytes(one), topics0: [] })));
+});
+
+test('the callbacks that the host replaces are missing, or name the build command', () => {
+  const { taskLifecycle, taskSource, taskSubmission } = squares.exports;
+  assert.equal(taskSubmission, undefined);
+
+  const text = 'the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built';
+  const none = new Uint8Array();
+  const val = { address: bytes(CONTRACT), topics: [], data: none, block, transactionHash: block.hash, logIndex: 0 };
+  assert.throws(() => taskSource?.onTrigger(blank.service, block, { tag: 'event', val }), { tag: 'other', val: text });
+
+  const task = { ...blank, request: bytes(vectors.squares.request) };
+  const payload = bytes(vectors.squares.payload);
+  assert.throws(() => taskLifecycle.onSubmitTaskToLeader(task, [payload]), { tag: 'other', val: text });
+  const response = { operatorId: block.hash, payload, extension: none };
+  assert.throws(() => taskLifecycle.onLeaderProcessTaskResponse(task, response), { message: text });
 });
 
 test('a timer is ignored unless the hook returns a transaction', () => {

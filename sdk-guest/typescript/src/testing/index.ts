@@ -5,7 +5,7 @@
 import type * as wit from 'eigenshift:avs/types@0.1.0';
 import { uint } from '../abi.js';
 import { type Hex, toBytes, toHex } from '../bytes.js';
-import { type Codec, text } from '../codec.js';
+import { type Codec, decodeCanonical, text } from '../codec.js';
 import type { Observed } from '../combine.js';
 import type { Asked } from '../onchain.js';
 import type { Plugin } from '../plugin.js';
@@ -42,17 +42,18 @@ export function witTask(request: Uint8Array, options: TaskOptions = {}): wit.Tas
   };
 }
 
-/** Runs a task as an operator does: responds, prepares the responses for signing, and checks them. */
+/**
+ * Runs a task as an operator does: responds, prepares the responses for signing, and checks them.
+ * For an `onchain` plugin, use `ask`: the node computes its digest.
+ */
 export async function run<Q, R>(
   plugin: Plugin<Q, R>,
   request: NoInfer<Q>,
   options: TaskOptions = {},
 ): Promise<Signed<R>[]> {
-  const { taskLifecycle, observer } = plugin.exports;
+  const { taskLifecycle } = plugin.exports;
   const task = witTask(plugin.request.encode(request), options);
-  const payloads = observer
-    ? observer.combine(task, (options.observations ?? [await observer.observe(task)]).map(witObservation))
-    : await taskLifecycle.onTaskRequest(task);
+  const payloads = await respond(plugin, task, options);
   return taskLifecycle.onSubmitTaskToLeader(task, payloads).map((signable) => {
     const { key, digest } = taskLifecycle.onLeaderProcessTaskResponse(task, { operatorId: word(1), ...signable });
     if (toHex(key) !== toHex(signable.key) || toHex(digest) !== toHex(signable.digest)) {
@@ -62,11 +63,18 @@ export async function run<Q, R>(
   });
 }
 
+async function respond({ exports }: Pick<Plugin<unknown, unknown>, 'exports'>, task: wit.Task, options?: TaskOptions) {
+  const { taskLifecycle, observer } = exports;
+  return observer
+    ? observer.combine(task, (options?.observations ?? [await observer.observe(task)]).map(witObservation))
+    : taskLifecycle.onTaskRequest(task);
+}
+
 function witObservation(value: string | Uint8Array, i: number) {
   return { operatorId: word(i + 1), stakes: [word(1)], value: typeof value === 'string' ? text.encode(value) : value };
 }
 
-/** Returns the response of an `onchain` plugin to a question without a consumer. */
+/** Returns an `onchain` plugin's response to a question without a consumer. */
 export async function ask<Q, R>(plugin: Plugin<Asked<Q>, R>, request: NoInfer<Q>, options?: TaskOptions): Promise<R> {
   const { index, service, referenceBlock, referenceTime } = witTask(new Uint8Array(), options);
   const asked = {
@@ -78,8 +86,8 @@ export async function ask<Q, R>(plugin: Plugin<Asked<Q>, R>, request: NoInfer<Q>
     callbackGas: 0,
     request,
   };
-  const [{ response }] = await run(plugin, asked, options);
-  return response;
+  const [payload] = await respond(plugin, witTask(plugin.request.encode(asked), options), options);
+  return decodeCanonical(plugin.response, payload, 'the response');
 }
 
 /** One observation for each value. Stakes default to 1. */
