@@ -1,27 +1,26 @@
-"""Answers the questions of a contract that inherits `AvsBase`: event, digest, submission and `is-answered`.
+"""Answers the questions of a contract that inherits `AvsBase`.
+
+The node turns the questions into tasks, computes the digest, and submits the answer. It does so only for a component
+that `eigenshift plugin build` has built.
 
 The generated `bindings.py` specializes `Responder` and `Combiner` as `Contract` and `ObservingContract`.
 """
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from importlib import import_module
 from typing import Any, Generic
 
-from . import abi, chain
-from .avs import Fold, ObservationT, Observer, RequestT, ResponseT, TaskSource, TaskSubmission
+from . import abi
+from .avs import Fold, ObservationT, Observer, RequestT, ResponseT, TaskSource
 from .codec import RAW, Codec
-from .errors import InvalidTask, Malformed, NotApplicable
-from .keccak import keccak256
+from .errors import Failure, Malformed, NotApplicable
 from .records import (
     BlockId,
-    Certificate,
-    Create,
-    Decision,
     EventFilter,
     EventLog,
     Ignore,
     Manual,
-    NotYet,
     Observed,
     Plan,
     Question,
@@ -59,15 +58,29 @@ class Context:
 Asked = tuple[Origin, RequestT]
 """A task's request. `Origin` is static, so this has the encoding of the flat tuple in the schema."""
 
-_Question = tuple[abi.Uint32, abi.Uint32, abi.Uint64, abi.Address, abi.Uint32, bytes]
-_QUESTION = abi.codec(_Question)
-_DIGEST = abi.parameters(abi.Uint256, abi.Address, abi.Bytes32, abi.Bytes32)
-
-ASKED = abi.signature_hash("Asked", abi.Uint32, _Question)
-ANSWER = abi.Function("answer", _Question, bytes, bytes, returns=RAW)
-IS_ANSWERED = abi.Function("isAnswered", abi.Uint32, returns=abi.codec(bool))
 IS_STEP_DUE = abi.Function("isStepDue", returns=abi.codec(bool))
 ADVANCE = abi.Function("advance", returns=RAW)
+
+# The error of the callbacks that the host replaces in a component that `eigenshift plugin build` has marked.
+_UNMARKED = "the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built"
+
+
+def _canonical(codec: Codec[RequestT]) -> Codec[RequestT]:
+    """The host copies the contract's bytes without knowing their types, and operators sign those bytes.
+
+    So the plugin must not answer a lossy reading of them.
+    """
+
+    def decode(data: bytes) -> RequestT:
+        try:
+            return codec.decode_canonical(data)
+        except Malformed as error:
+            raise Malformed(
+                f"{error}; the contract must pass abi.encode of the request in its event Schema, "
+                "and strings must be valid UTF-8"
+            ) from None
+
+    return Codec(codec.encode, decode)
 
 
 class Schema(Generic[RequestT, ResponseT]):
@@ -76,7 +89,7 @@ class Schema(Generic[RequestT, ResponseT]):
     def __init__(self, request: type[RequestT], response: type[ResponseT], text: str) -> None:
         self.request = abi.codec(request)
         self.response = abi.codec(response)
-        self.asked: Codec[Asked[RequestT]] = abi.codec(tuple[Origin, request])
+        self.asked: Codec[Asked[RequestT]] = _canonical(abi.codec(tuple[Origin, request]))
         self.text = text
 
 
@@ -96,7 +109,7 @@ class Logic(ABC, Generic[RequestT, ResponseT]):
         return None
 
 
-class Callbacks(TaskSource[Asked[RequestT], ResponseT], TaskSubmission[Asked[RequestT], ResponseT]):
+class Callbacks(TaskSource[Asked[RequestT], ResponseT]):
     """The host's callbacks for a plugin's logic."""
 
     def __init__(self, logic: Logic[RequestT, ResponseT]) -> None:
@@ -107,55 +120,17 @@ class Callbacks(TaskSource[Asked[RequestT], ResponseT], TaskSubmission[Asked[Req
         self.request = logic.schema.asked
         self.response = logic.schema.response
 
-    def _question(self, task: Task[Asked[RequestT]]) -> _Question:
-        origin, request = task.request
-        encoded = self._logic.schema.request.encode(request)
-        return origin.index, origin.created_block, origin.deadline, origin.consumer, origin.callback_gas, encoded
-
     def digest(self, task: Task[Asked[RequestT]], response: ResponseT) -> bytes:
-        question = keccak256(_QUESTION.encode(self._question(task)))
-        # A stated schema hash replaces the last four bytes of the question's hash.
-        if " // " in self.schema:
-            question = question[:-4] + bytes.fromhex(self.schema[-8:])
-        answer = keccak256(self.response.encode(response))
-        return keccak256(_DIGEST.encode((task.service.chain_id, task.request[0].contract, question, answer)))
+        raise Failure(_UNMARKED)
 
     def event_filters(self, service: Service) -> list[EventFilter]:
-        contracts = self._logic.contracts(service) or [service.service_manager]
-        return [EventFilter(contract, [ASKED]) for contract in contracts]
+        # The host supplies the topic, and the service manager in place of an empty list.
+        return [EventFilter(contract, []) for contract in self._logic.contracts(service)]
 
     def on_trigger(self, service: Service, block: BlockId, trigger: Trigger) -> Plan[Asked[RequestT]]:
-        if not isinstance(trigger, EventLog):
-            return self._logic.ask(service, trigger) or Ignore("only the contract's event Asked creates tasks")
-        contracts = self._logic.contracts(service)
-        if trigger.address not in (contracts or [service.service_manager]):
-            raise InvalidTask(f"the event is from 0x{trigger.address.hex()}, which is not a contract of this plugin")
-        try:
-            question = _QUESTION.decode(trigger.data)
-        except Malformed as error:
-            raise InvalidTask(f"the event does not have the fields of Asked: {error}") from None
-        origin = Origin(trigger.address, *question[:-1])
-        if trigger.topics != [ASKED, origin.index.to_bytes(32, "big")]:
-            raise InvalidTask("the event does not have the topics of Asked")
-        try:
-            # Digest and submission encode the request again, and the contract knows only the original bytes.
-            request = self._logic.schema.request.decode_canonical(question[-1])
-        except Malformed as error:
-            raise InvalidTask(f"the request is {error}; pass abi.encode of the request in Schema to _ask") from None
-        return Create((origin, request), None if contracts else origin.index)
-
-    def submit(
-        self, task: Task[Asked[RequestT]], certificates: list[Certificate[ResponseT]], final: bool, block: BlockId
-    ) -> Decision:
-        if not certificates:
-            return NotYet()
-        first = certificates[0]
-        data = ANSWER.calldata(self._question(task), self.response.encode(first.response), first.proof)
-        return Transaction(task.request[0].contract, data)
-
-    def is_answered(self, task: Task[Asked[RequestT]], block: BlockId) -> bool:
-        origin = task.request[0]
-        return chain.read(origin.contract, IS_ANSWERED, origin.index)
+        if isinstance(trigger, EventLog):
+            raise Failure(_UNMARKED)
+        return self._logic.ask(service, trigger) or Ignore("only the contract's event Asked creates tasks")
 
 
 class Responder(Logic[RequestT, ResponseT]):
@@ -193,7 +168,14 @@ class SharedState(Responder[Any, Any], Fold[KeyT, ValueT]):
     With `timestamps = true` under `[state]`, `chain.header(event.block.number)` has an event's timestamp.
     """
 
+    def callbacks(self) -> Callbacks[Any, Any]:
+        # A call cannot load a module. At the top of this file, it would make every plugin import the interface `chain`.
+        import_module("eigenshift.chain")
+        return super().callbacks()
+
     def ask(self, service: Service, trigger: Timer | Manual) -> Transaction | None:
+        from . import chain
+
         is_due = chain.read(service.service_manager, IS_STEP_DUE)
         return Transaction(service.service_manager, ADVANCE.calldata()) if is_due else None
 

@@ -1,21 +1,22 @@
 import json
+import subprocess
+import sys
 import unittest
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from eigenshift import (
-    Certificate,
-    Create,
-    EventLog,
+    EventFilter,
+    Failure,
     Ignore,
     InvalidTask,
-    NotYet,
     Rejection,
     Service,
     Task,
+    TaskSubmission,
     Timer,
     Transaction,
+    _checks,  # pyright: ignore[reportPrivateUsage]
     abi,
     onchain,
     testing,
@@ -58,40 +59,30 @@ def vector(name: str, part: str) -> bytes:
     return bytes.fromhex(VECTORS[name][part][2:])
 
 
-def event(name: str) -> EventLog:
-    topics = [vector(name, "topic0"), (4).to_bytes(32, "big")]
-    return EventLog(CONTRACT, topics, vector(name, "event"), BLOCK, bytes(32), 0)
-
-
 def task_of(avs: onchain.Callbacks[Any, Any]) -> Task[Any]:
-    # The service manager differs from the contract that asked, which alone may count.
-    service = replace(SERVICE, service_manager=bytes(20))
-    return Task(avs.request.decode_canonical(vector(avs.name, "request")), service, BLOCK, 0, 99)
+    return testing.task(avs.request.decode(vector(avs.name, "request")))
 
 
 class Onchain(unittest.TestCase):
-    def test_request_digest_and_calldata_equal_the_vectors_of_all_sdks(self) -> None:
+    def test_request_and_response_equal_the_vectors_of_all_sdks(self) -> None:
         plugins: list[onchain.Callbacks[Any, Any]] = [Squares().callbacks(), Flights().callbacks()]
         for avs in plugins:
-            task = task_of(avs)
-            self.assertEqual(avs.on_trigger(SERVICE, BLOCK, event(avs.name)), Create(task.request, 4))
-            responses = avs.on_task_request(task)
-            digest = vector(avs.name, "digest")
-            self.assertEqual(testing.sign(avs, task, responses), [(b"0", vector(avs.name, "payload"), digest, b"")])
-            self.assertEqual(avs.submit(task, [], False, BLOCK), NotYet())
-            decision = avs.submit(task, [Certificate(b"0", responses[0], digest, b"\0", b"\1\2\3")], False, BLOCK)
-            self.assertEqual(decision, Transaction(CONTRACT, vector(avs.name, "calldata")))
+            payloads = list(map(avs.response.encode, avs.on_task_request(task_of(avs))))
+            self.assertEqual(payloads, [vector(avs.name, "payload")])
 
-    def test_an_invalid_event_is_refused_with_its_cause(self) -> None:
-        valid = event("flights")
-        for invalid, cause in [
-            (replace(valid, data=valid.data.replace(b"LH", b"\xffH")), "UTF-8"),
-            (replace(valid, data=b""), "fields"),
-            (replace(valid, topics=[]), "topics"),
-            (replace(valid, address=bytes(20)), "not a contract of this plugin"),
-        ]:
-            self.assertRaisesRegex(InvalidTask, cause, Flights().callbacks().on_trigger, SERVICE, BLOCK, invalid)
-        self.assertRaisesRegex(InvalidTask, "canonical", Squares().callbacks().on_trigger, SERVICE, BLOCK, valid)
+    def test_a_request_that_is_not_canonical_is_an_invalid_task(self) -> None:
+        valid = vector("flights", "request")
+        for name, request in {
+            "empty": b"",
+            "other types": vector("squares", "request"),
+            "trailing bytes": valid + bytes(32),
+            "dirty padding": valid[:-1] + b"\1",
+            "odd offset": (64).to_bytes(32, "big") + bytes(32) + valid[32:],
+            "invalid UTF-8": valid.replace(b"LH", b"\xffH"),
+        }.items():
+            # The exports `on-task-request`, `observe` and `combine` all decode with this function.
+            with self.subTest(name), self.assertRaisesRegex(InvalidTask, "must pass abi.encode of the request"):
+                _checks.request(Flights().callbacks().request, request)
 
     def test_an_invalid_response_is_rejected_with_a_code(self) -> None:
         avs = Squares().callbacks()
@@ -104,17 +95,31 @@ class Onchain(unittest.TestCase):
                 testing.process(avs, task_of(avs), bytes(size), extension)
             self.assertEqual(caught.exception.code, code)
 
-    def test_the_cluster_numbers_the_tasks_of_several_contracts(self) -> None:
-        avs = Hooked().callbacks()
-        self.assertEqual([one.address for one in avs.event_filters(SERVICE)], [bytes(20), CONTRACT])
-        self.assertEqual(avs.on_trigger(SERVICE, BLOCK, event("squares")), Create(task_of(avs).request))
+    def test_the_filters_are_the_listed_contracts_without_a_topic(self) -> None:
+        self.assertEqual(Squares().callbacks().event_filters(SERVICE), [])
+        listed = [EventFilter(bytes(20), []), EventFilter(CONTRACT, [])]
+        self.assertEqual(Hooked().callbacks().event_filters(SERVICE), listed)
 
     def test_a_timer_is_ignored_unless_the_hook_asks(self) -> None:
         self.assertIsInstance(Squares().callbacks().on_trigger(SERVICE, BLOCK, Timer("ask", 1)), Ignore)
         self.assertIsInstance(Hooked().callbacks().on_trigger(SERVICE, BLOCK, Timer("ask", 1)), Transaction)
 
-    def test_is_answered_uses_the_questions_contract_and_index(self) -> None:
-        avs = Squares().callbacks()
-        with testing.Host() as host:
-            host.chain.calls[CONTRACT, onchain.IS_ANSWERED.calldata(4), None] = abi.codec(bool).encode(True)
-            self.assertTrue(avs.is_answered(task_of(avs), BLOCK))
+    def test_the_callbacks_that_the_host_replaces_are_missing_or_name_the_build_command(self) -> None:
+        avs = Hooked().callbacks()
+        self.assertNotIsInstance(avs, TaskSubmission)
+        text = "^the node answers an AvsBase only for a plugin that `eigenshift plugin build` has built$"
+        self.assertRaisesRegex(Failure, text, avs.on_trigger, SERVICE, BLOCK, testing.event_log([]))
+        self.assertRaisesRegex(Failure, text, testing.sign, avs, task_of(avs), [144])
+
+    def test_only_shared_state_loads_the_module_chain(self) -> None:
+        # The build derives the imports from the loaded modules, and other tests load this one.
+        script = """
+import sys
+from eigenshift import onchain
+assert "eigenshift.chain" not in sys.modules
+class Idle(onchain.SharedState):
+    name, schema, step = "idle", onchain.Schema(int, int, ""), None
+Idle().callbacks()
+assert "eigenshift.chain" in sys.modules
+"""
+        subprocess.run([sys.executable, "-c", script], check=True, cwd=Path(onchain.__file__).parents[1])
