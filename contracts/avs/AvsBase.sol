@@ -324,10 +324,10 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @dev Refuses a batch whose questions are all answered, so that a sender whose batch was copied pays for little more
     /// than calldata. An ordinary batch ends the search at its first call, whose answer reads the same slot anyway.
     function _requireOpenBatchCall(bytes[] calldata calls) private view {
+        uint32 index;
         for (uint256 i = 0; i < calls.length; i++) {
             bytes calldata data = calls[i];
             bytes4 selector;
-            uint32 index;
             // A call that is too short for these reads fails whatever they return.
             assembly ("memory-safe") {
                 selector := calldataload(data.offset)
@@ -336,7 +336,9 @@ abstract contract AvsBase is Batches, NotesTables {
             }
             if (selector != this.answer.selector || _isQuestionHash(_avsStorage().unanswered[index])) return;
         }
-        revert AllCallsFailed();
+        if (calls.length != 1) revert AllCallsFailed();
+        if (isAnswered(index)) revert AlreadyAnswered(index);
+        revert UnknownRequest(index);
     }
 
     /// @dev `keccak256(abi.encode(question))`, for less gas. A field with excess bits gives a hash that no question has.
