@@ -15,6 +15,9 @@ contract TestChecker is ICertificateChecker {
     /// @notice More than all stake has signed.
     error InvalidPercentage(uint8 percentage);
 
+    /// @dev The system contract of EIP-2935, which a fork test has.
+    address private constant BLOCK_HASH_HISTORY = 0x0000F90827F1C53a10cb7A02335B175320002935;
+
     /// @inheritdoc ICertificateChecker
     function isRegistered(address) external pure returns (bool) {
         return true;
@@ -39,10 +42,17 @@ contract TestChecker is ICertificateChecker {
 
     function _verify(bytes32 digest, uint32 referenceBlock, bytes calldata proof) private view returns (bytes memory) {
         (bytes32 signed, uint32 signedBlock, bytes memory percentages) = abi.decode(proof, (bytes32, uint32, bytes));
-        bool isSigned = digest == signed || digest == keccak256(abi.encode(signed, blockhash(referenceBlock)))
-            || digest == keccak256(abi.encode(signed, bytes32(0)));
+        bool isSigned = digest == signed || digest == keccak256(abi.encode(signed, bytes32(0)))
+            || digest == keccak256(abi.encode(signed, _knownBlockHash(referenceBlock)));
         if (!isSigned) revert OtherDigest(signed);
         if (signedBlock != referenceBlock || referenceBlock >= block.number) revert OtherBlock(signedBlock);
         return percentages;
+    }
+
+    function _knownBlockHash(uint256 blockNumber) private view returns (bytes32 hash) {
+        hash = blockhash(blockNumber);
+        if (hash != 0) return hash;
+        (bool succeeded, bytes memory reply) = BLOCK_HASH_HISTORY.staticcall(abi.encode(blockNumber));
+        if (succeeded && reply.length == 32) hash = abi.decode(reply, (bytes32));
     }
 }
