@@ -84,8 +84,11 @@ contract AvsBaseTest is AvsTest {
         _ask();
         vm.expectPartialRevert(AvsBase.ThresholdNotMet.selector);
         answer(avs, 0, "", 66);
-        vm.expectPartialRevert(Batches.AllCallsFailed.selector);
+        vm.expectPartialRevert(AvsBase.ThresholdNotMet.selector);
         answerBatch(avs, 0, new bytes[](1), hex"00", 66);
+        _ask();
+        vm.expectPartialRevert(Batches.AllCallsFailed.selector);
+        answerBatch(avs, 0, new bytes[](2), hex"00", 66);
     }
 
     function test_aBatchOfAnsweredQuestionsRevertsBeforeItsSignatureCheck() public {
@@ -201,7 +204,7 @@ contract AvsBaseTest is AvsTest {
         _ask();
         _assertReentry(_answerCall(0), false, abi.encodePacked(AvsBase.ReentrantAnswer.selector));
         _assertReentry(_answerCall(0), true, abi.encodePacked(AvsBase.ReentrantAnswer.selector));
-        _assertReentry(_batchCall(0, new bytes[](1)), false, abi.encodePacked(Batches.AllCallsFailed.selector));
+        _assertReentry(_batchCall(0, new bytes[](1)), false, abi.encodePacked(AvsBase.ReentrantAnswer.selector));
         _assertReentry(_batchCall(0, new bytes[](1)), true, abi.encodePacked(Batches.NestedBatch.selector));
         answer(avs, 0, "", 100);
     }

@@ -7,7 +7,7 @@ import {AvsBase, AvsMirror, ICertificateChecker} from "../avs/AvsMirror.sol";
 import {EcdsaTableChecker, IECDSACertificateVerifier as IEcdsa} from "../checkers/EcdsaTableChecker.sol";
 import {IBN254CertificateVerifier as IBn254, TableChecker, TableHistory} from "../checkers/TableChecker.sol";
 import {AvsTest, Cheats, TestChecker} from "../testing/AvsTest.sol";
-import {Proxy, vm} from "./Fixtures.sol";
+import {Proxy, vm, withBlockHash} from "./Fixtures.sol";
 
 /// @dev Its hook for question 1 burns all gas, or calls the mirror, and keeps the reply.
 contract UnrulyMirror is CountingMirror {
@@ -47,13 +47,13 @@ contract AvsMirrorTest is AvsTest {
         home = AvsMirror.Home(block.chainid, address(avs), avs.avsSchemaHash(), hex"00", 67, 0, GRACE_BLOCKS);
         mirror = new CountingMirror(checker, home);
         for (uint32 i = 0; i < 3; i++) {
-            digests.push(avs.digest(questionOf(avs, avs.ask(12)), abi.encode(144)));
+            digests.push(withBlockHash(avs.digest(questionOf(avs, avs.ask(12)), abi.encode(144)), 0));
         }
         batchProof = certify(avs.batchDigest(BATCH_BLOCK, digests), DEPLOYMENT_BLOCK, 67);
     }
 
     function test_certificatesAreLoggedOnlyOnRequestAndInOrder() public {
-        answer(avs, 0, abi.encode(144), 67);
+        avs.answer(questionOf(avs, 0), abi.encode(144), certify(digests[0], 1, 67));
         Cheats.Log[] memory logs = recordedLogs();
         vm.assertTrue(logs.length == 2 && logs[1].topics[0] == AvsBase.Certified.selector);
         vm.assertTrue(keccak256(logs[1].data) == keccak256(abi.encode(1, certify(digests[0], 1, 67))));
@@ -105,7 +105,7 @@ contract AvsMirrorTest is AvsTest {
     function test_anExpiredAnswerDoesNotBlockTheRestOfItsBatch() public {
         AvsMirror.Answer[] memory answers = _answers(hex"000102");
         answers[1].question.deadline++;
-        digests[1] = avs.digest(answers[1].question, answers[1].response);
+        digests[1] = withBlockHash(avs.digest(answers[1].question, answers[1].response), 0);
         batchProof = certify(avs.batchDigest(BATCH_BLOCK, digests), DEPLOYMENT_BLOCK, 67);
         vm.warp(answers[1].question.deadline);
         mirror.deliver(answers, BATCH_BLOCK, digests, batchProof);

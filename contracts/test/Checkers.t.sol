@@ -11,7 +11,7 @@ import {
     TableHistory
 } from "../checkers/TableChecker.sol";
 import {AvsBase, AvsTest} from "../testing/AvsTest.sol";
-import {Service, vm} from "./Fixtures.sol";
+import {Service, vm, withBlockHash} from "./Fixtures.sol";
 
 /// @dev The base with each adapter, imported by its path of earlier releases. EigenLayer's verifiers are mocked.
 contract CheckersTest is AvsTest {
@@ -65,6 +65,6 @@ contract CheckersTest is AvsTest {
         avs = new Service(adapter);
         question = questionOf(avs, avs.ask(address(0), 0));
         vm.roll(question.createdBlock + 1);
-        return avs.digest(question, "");
+        return withBlockHash(avs.digest(question, ""), blockhash(question.createdBlock));
     }
 }

@@ -24,11 +24,29 @@ interface Vm is Cheats {
     function mockCall(address callee, bytes4 selector, bytes calldata reply) external;
     function prank(address sender, address origin) external;
     function revertToState(uint256 snapshot) external returns (bool);
+    function setBlockhash(uint256 blockNumber, bytes32 blockHash) external;
     function snapshotState() external returns (uint256);
+    function store(address account, bytes32 slot, bytes32 value) external;
     function txGasPrice(uint256 price) external;
 }
 
 Vm constant vm = Vm(address(uint160(uint256(keccak256("hevm cheat code")))));
+address constant BLOCK_HASH_HISTORY = 0x0000F90827F1C53a10cb7A02335B175320002935;
+
+/// @dev What operators sign for an answer's `digest`. A zero hash says that the question's block is final.
+function withBlockHash(bytes32 digest, bytes32 blockHash) pure returns (bytes32) {
+    return keccak256(abi.encode(digest, blockHash));
+}
+
+/// @dev Deploys the runtime code of EIP-2935, and stores one hash as the system call does.
+function installBlockHashHistory(uint256 blockNumber, bytes32 blockHash) {
+    vm.etch(
+        BLOCK_HASH_HISTORY,
+        hex"3373fffffffffffffffffffffffffffffffffffffffe14604657602036036042575f35600143038111604257"
+        hex"611fff81430311604257611fff9006545f5260205ff35b5f5ffd5b5f35611fff60014303065500"
+    );
+    vm.store(BLOCK_HASH_HISTORY, bytes32(blockNumber % 8191), blockHash);
+}
 
 contract Service is AvsBase {
     error Refused();

@@ -6,7 +6,7 @@ import {Scores} from "../../plugins/templates/scores/rust/contracts/Scores.sol";
 import {Squares} from "../../plugins/templates/squares/rust/contracts/Squares.sol";
 import {BN254, OperatorRegistry} from "../registries/OperatorRegistry.sol";
 import {AvsBase, AvsTest} from "../testing/AvsTest.sol";
-import {vm} from "./Fixtures.sol";
+import {vm, withBlockHash} from "./Fixtures.sol";
 
 /// @dev Compares whole transactions with those of the contract without the base, on a real registry with one operator.
 /// `forge test -vv` prints the figures.
@@ -56,7 +56,7 @@ contract GasTest is AvsTest {
             plain.answer(Plain.Request(i, ASKED_BLOCK, 12), response, _sign(plain.digest(response)));
             plainGas += vm.lastCallGas().used;
             AvsBase.Question memory question = questionOf(avs, i);
-            avs.answer(question, abi.encode(144), _sign(avs.digest(question, abi.encode(144))));
+            avs.answer(question, abi.encode(144), _signAnswer(avs, question, abi.encode(144)));
             baseGas += vm.lastCallGas().used;
         }
         _compare(plainGas / BATCH_SIZE, baseGas / BATCH_SIZE);
@@ -94,7 +94,7 @@ contract GasTest is AvsTest {
             vm.roll(101 + 2 * i);
             AvsBase.Question memory question = questionOf(scores, i);
             bytes memory response = abi.encode(keccak256(abi.encode(i)), question.createdBlock, 0);
-            scores.answer(question, response, _sign(scores.digest(question, response)));
+            scores.answer(question, response, _signAnswer(scores, question, response));
             if (i != 0) answeringGas += vm.lastCallGas().used;
         }
         emit log_named_uint("asking", askingGas / BATCH_SIZE);
@@ -106,6 +106,14 @@ contract GasTest is AvsTest {
         emit log_named_uint("without the base", plainGas);
         emit log_named_uint("with the base", baseGas);
         vm.assertLe(baseGas * 100, plainGas * 105);
+    }
+
+    function _signAnswer(AvsBase target, AvsBase.Question memory question, bytes memory response)
+        private
+        view
+        returns (bytes memory)
+    {
+        return _sign(withBlockHash(target.digest(question, response), blockhash(question.createdBlock)));
     }
 
     function _sign(bytes32 digest) private view returns (bytes memory) {

@@ -2,7 +2,6 @@
 pragma solidity ^0.8.28;
 
 import {AvsBase} from "../avs/AvsBase.sol";
-import {Batches} from "../avs/Batches.sol";
 import {FeesKit} from "./FeesFixtures.sol";
 import {Reentrant, vm} from "./Fixtures.sol";
 import {TypedService} from "./Schema.t.sol";
@@ -59,13 +58,13 @@ contract RedeliveryTest is FeesKit {
     }
 
     function test_aQuestionWithAFailedCallbackCountsAsAnswered() public {
-        (, bool isCurrent) = avs.avsSchemaOf(0);
+        (, bool isCurrent,) = avs.avsSchemaOf(0);
         vm.assertTrue(avs.isAnswered(0) && isCurrent);
         vm.expectPartialRevert(AvsBase.AlreadyAnswered.selector);
         answer(avs, 0, "a", 100);
         (uint32 referenceBlock, bytes32[] memory digests, bytes[] memory calls) = batchOf(avs, 0, new bytes[](1));
         bytes memory wrongProof = certify(0, referenceBlock, 100);
-        vm.expectPartialRevert(Batches.AllCallsFailed.selector);
+        vm.expectPartialRevert(AvsBase.AlreadyAnswered.selector);
         avs.submitBatch(referenceBlock, hex"00", digests, wrongProof, calls);
         vm.warp(_question.deadline + 1);
         vm.expectPartialRevert(AvsBase.AlreadyAnswered.selector);

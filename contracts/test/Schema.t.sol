@@ -35,7 +35,7 @@ contract SchemaTest is FeesKit {
             _typed.upgrade(_hashes[i / 3 % 3]);
             bytes memory proof = certify(avs.digest(question, ""), question.createdBlock, 100);
             _typed.upgrade(_hashes[i / 9]);
-            (, bool isCurrent) = avs.avsSchemaOf(question.index);
+            (, bool isCurrent,) = avs.avsSchemaOf(question.index);
             vm.assertTrue(isCurrent == (i / 9 == i % 3 || i / 9 == 0));
             bool isAccepted = _send(SENDER, abi.encodeCall(AvsBase.answer, (question, "", proof)), 1e6);
             vm.assertTrue(isAccepted == (i % 13 == 0));
