@@ -5,7 +5,7 @@ import {Multicall} from "@openzeppelin/contracts/utils/Multicall.sol";
 import {AvsBase, Fees, ICertificateChecker} from "../avs/Fees.sol";
 import {Cheats} from "../testing/Cheats.sol";
 import {FeesKit, PaidService, Router, Wallet} from "./FeesFixtures.sol";
-import {Proxy, Vm, vm} from "./Fixtures.sol";
+import {Proxy, Vm, installBlockHashHistory, vm} from "./Fixtures.sol";
 
 contract StoringService is PaidService {
     mapping(uint32 index => uint256) private _answers;
@@ -400,6 +400,21 @@ contract RefundGasTest is FeesKit {
 
     function test_aSingleAnswer() public {
         _assertCovers(_answerCall(_ask(PAYER, 1 ether, 0)), 1);
+    }
+
+    function test_aFinalityBatchOfOneIsRefundedAsExactlyAsASingleAnswer() public {
+        _assertCovers(_batchCall(_ask(PAYER, 1 ether, 0), new bytes[](1)), 1);
+        bytes memory data = _batchCall(_ask(PAYER, 1 ether, 0), new bytes[](1));
+        vm.roll(10_000);
+        _assertCovers(data, 1);
+        _assertCovers(_batchCall(_ask(CONSUMER, 1 ether, 300_000), new bytes[](1)), 1);
+    }
+
+    function test_theCallForAnOldBlockHashIsRefunded() public {
+        bytes memory data = _answerCall(_ask(PAYER, 1 ether, 0));
+        vm.roll(1000);
+        installBlockHashHistory(1, keccak256("block"));
+        _assertCovers(data, 1);
     }
 
     function test_loggedCertificates() public {
