@@ -351,7 +351,8 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     verify_on_node(&args.avs, index.ok_or(TaskError::NoIndex)?).await
 }
 
-/// Verifies a task's certificates. Only the certificates come from the node: keys and stakes are read from the chain.
+/// Verifies a task's certificates. Only the certificates come from the node: keys and stakes are read from the chain. The node
+/// withholds a certificate unless its plugin derives the digest from the payload.
 async fn verify_on_node(avs: &AvsArgs, index: TaskIndex) -> Result<(), CliError> {
     let (node, id) = avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{id}/status")).await?;
@@ -384,7 +385,7 @@ async fn verify_on_node(avs: &AvsArgs, index: TaskIndex) -> Result<(), CliError>
         say(&format!("{key}  {result}"));
         say(&format!("  verified: the digest {} is signed by a stake of {}", certificate.digest, stakes.join(", ")));
     }
-    say("Not verified: that each digest belongs to this task and to the result above it. The plugin defines that.");
+    say("The node has derived each digest from this task and the result above it, with the task's plugin.");
     say(&format!("The node named block {} and the thresholds {:?}.", task.reference_block.number, quorums.thresholds));
     Ok(())
 }

@@ -105,8 +105,11 @@ impl Authority {
     }
 
     /// Returns the messages that the signing guard must hold for an entry. `None` if this node does not vouch for its finality.
-    async fn messages(&self, entry: &Entry, spec: &TaskSpec) -> Option<Vec<B256>> {
+    async fn messages(&self, entry: &Entry, candidate: &Candidate) -> Option<Vec<B256>> {
         let Some(contract) = entry.final_for else { return Some(entry.digests.clone()) };
+        // Only an event ties the question to the task's block.
+        candidate.question().task.event_block?;
+        let spec = &candidate.spec;
         let service = &self.own.service;
         let logic = self.logic(spec.bundle_digest).ok()?;
         let task = plugin_task(service, spec, logic.as_ref());
@@ -121,7 +124,7 @@ impl Authority {
     async fn lacking(&self, entries: &[Entry]) -> Result<Vec<TaskIndex>, GuardError> {
         let wanted = entries.iter().map(|entry| async move {
             let task = entry.candidate.as_ref()?;
-            Some((task.question().task, self.domain(&task.spec), self.messages(entry, &task.spec).await?))
+            Some((task.question().task, self.domain(&task.spec), self.messages(entry, task).await?))
         });
         let wanted = join_all(wanted).await;
         let indexes: Vec<TaskIndex> = entries.iter().map(|entry| entry.index).collect();

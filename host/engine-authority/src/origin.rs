@@ -183,7 +183,9 @@ impl Origin<'_> {
         match (self.trigger, self.logic.source()) {
             (TriggerId::Event { .. }, _) => self.check_event().await,
             _ if !self.is_own_index() => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
-            _ if own.events_only => Err(NoResponse::invalid("no event created the task, and `events-only` is set")),
+            _ if own.events_only || self.logic.is_events_only() => {
+                Err(NoResponse::invalid("no event created the task, and `events-only` is set"))
+            }
             (TriggerId::Request { .. }, None) if self.task.is_none_or(|task| task.spec.keys_expected == 1) => Ok(()),
             (_, None) => Err(NoResponse::invalid(TASK_MISMATCH)),
             // This node has chosen a slot by the ledger's voters and confirmations, so that is checked like any other.

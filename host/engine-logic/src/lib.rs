@@ -209,6 +209,11 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
+    /// Whether only contract events create tasks, whatever the operator's `events-only` says.
+    fn is_events_only(&self) -> bool {
+        false
+    }
+
     /// Who assigns task indexes. If none, nodes infer it from the logic's tasks.
     fn numbering(&self) -> Option<Numbering> {
         None

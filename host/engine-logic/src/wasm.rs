@@ -282,6 +282,11 @@ impl Callbacks for WasmCallbacks {
         self.plugin.manifest().applications
     }
 
+    /// Otherwise a leader could have a real question answered at a block of its choice.
+    fn is_events_only(&self) -> bool {
+        self.plugin.base().is_some_and(|base| base.is_hosted)
+    }
+
     fn numbering(&self) -> Option<Numbering> {
         self.plugin.manifest().numbering
     }

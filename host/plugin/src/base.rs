@@ -65,7 +65,9 @@ fn is_dynamic(types: &str) -> bool {
 }
 
 impl Report {
-    fn is_hosted(&self) -> bool {
+    /// Whether the component has [`HOSTED_IMPORT`].
+    #[must_use]
+    pub fn is_hosted(&self) -> bool {
         self.imports.iter().any(|import| import.name == HOSTED_IMPORT)
     }
 

@@ -43,6 +43,9 @@ else
 fi
 "#;
 
+/// The host speaks to the contract, so a question calls the plugin only for its response.
+const ONE_CALL: &str = "; grep -Eq 'calls.* 1 of the plugin' test.log";
+
 #[derive(Clone, Copy, Debug)]
 struct Combination {
     language: &'static str,
@@ -68,7 +71,8 @@ impl Combination {
         let starters = if with_starters && template.contains("onchain") { STARTERS } else { "" };
         let is_edited = !with_starters && template == "onchain" && ["js", "python"].contains(&language);
         let edit = if is_edited { EVERYDAY_CALLS } else { "" };
-        let check = if is_edited { " 2>&1 | tee test.log; grep -q everyday test.log" } else { "" };
+        let check = if is_edited { "; grep -q everyday test.log" } else { "" };
+        let count = if ["paid", "onchain"].contains(&template) { ONE_CALL } else { "" };
         format!(
             "eigenshift plugin new {name} --lang {language} --template {template}\n\
              cd {name}{edit}\n\
@@ -76,7 +80,7 @@ impl Combination {
              timeout 600 eigenshift dev --tasks 1{recorded}\n\
              echo \"{MARK}$SECONDS\"\n\
              {unit_tests}\n\
-             eigenshift plugin test{check}\n\
+             eigenshift plugin test 2>&1 | tee test.log{check}{count}\n\
              language={language} template={template}{starters}"
         )
     }

@@ -199,15 +199,15 @@ async fn a_batch_counts_only_for_its_digests_its_stake_its_blocks_and_its_contra
     let valid = avs.batch(&[&question], 3, block);
     let other_digest = Batch { calls: valid.calls.clone(), ..avs.batch(&[&unlisted], 3, block) };
     let nested = Batch { calls: vec![valid.calldata()], ..valid.clone() };
-    for (name, batch) in [
-        ("an unlisted digest", other_digest),
-        ("too little stake", avs.batch(&[&question], 2, block)),
-        ("a block before the task", avs.batch(&[&question], 3, block - 1)),
-        ("a block beyond the span", avs.batch(&[&question], 3, too_late)),
-        ("a batch in a batch", nested),
+    for (error, batch) in [
+        ("NotInBatch", other_digest),
+        ("ThresholdNotMet", avs.batch(&[&question], 2, block)),
+        ("BatchBlockOutOfRange", avs.batch(&[&question], 3, block - 1)),
+        ("BatchBlockOutOfRange", avs.batch(&[&question], 3, too_late)),
+        ("NestedBatch", nested),
+        ("AllCallsFailed", avs.batch(&[&question, &unlisted], 2, block)),
     ] {
-        let refusal = avs.send(batch.calldata()).await.expect_err(name);
-        assert_reverted(Err(refusal), "AllCallsFailed");
+        assert_reverted(avs.send(batch.calldata()).await, error);
     }
     let extended = Batch { proof: valid.proof.clone(), ..avs.batch(&[&question, &unlisted], 3, block) };
     assert_reverted(avs.send(extended.calldata()).await, "InvalidSignature");

@@ -186,7 +186,7 @@ async fn an_ejected_operator_answers_no_later_question(scheme: Scheme) {
 
     assert_refused(owner.run(&avs.alone(&later, EJECTED, &old).await).await, "TableSuperseded");
     assert_refused(owner.run(&avs.batched(&later, EJECTED, &old, block).await).await, "TableSuperseded");
-    assert_refused(owner.run(&avs.batched(&later, EJECTED, &old, block - 1).await).await, "AllCallsFailed");
+    assert_refused(owner.run(&avs.batched(&later, EJECTED, &old, block - 1).await).await, "BatchBlockOutOfRange");
     owner.run(&avs.batched(&later, HONEST, &new, block).await).await.unwrap();
     // Nodes use a newer table than the noted one if it arrives later in the question's block.
     owner.run(&avs.alone(&overtaken, HONEST, &new).await).await.unwrap();

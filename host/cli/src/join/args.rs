@@ -56,6 +56,9 @@ pub struct JoinArgs {
     /// Skip the checks of `eigenshift doctor` at the end.
     #[arg(long)]
     pub(super) no_doctor: bool,
+    /// Join although the plugin reads a chain whose endpoints prune a question's state before its deadline.
+    #[arg(long)]
+    pub(super) no_archive: bool,
     #[command(flatten)]
     pub(super) provided: ProvidedArgs,
     /// A contract that the plugin may call, if its avs.toml leaves the choice to the operator. May be repeated.
@@ -120,6 +123,7 @@ impl JoinArgs {
             credentials: self.channel_credentials.clone(),
             has_own_members: !self.member.is_empty(),
             bootstrap: self.bootstrap,
+            no_archive: self.no_archive,
             outbound_only: self.node.outbound_only,
         }
     }

@@ -244,7 +244,7 @@ async fn manifests_that_differ_only_in_line_endings_give_a_verifiable_result() {
     let answer = said.lines().last().unwrap();
     let verified = cluster.workspace.command(1, &["task", "verify", "0"]).success();
     assert!(verified.starts_with(answer) && verified.contains("signed by a stake of"), "{said}{verified}");
-    for part in ["verified: the digest 0x", "Not verified: that each digest belongs"] {
+    for part in ["verified: the digest 0x", "The node has derived each digest"] {
         assert!(verified.contains(part), "{verified}");
     }
 }

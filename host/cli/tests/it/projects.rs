@@ -128,6 +128,7 @@ fn assert_recorded_digests(project: &Path, run: Runner) {
     assert!(questions.iter().filter_map(|question| question.get("response")).any(|all| all[0].get("digest").is_some()));
     let out = run(project, &["test"]).success();
     assert!(out.matches("as recorded").count() >= questions.len(), "{out}");
+    assert!(out.contains(" 1 of the plugin"), "a question takes more than one call: {out}");
 }
 
 /// Builds the sources at or below `paths` of `plugins/flights/<folder>`, and takes each question through the contract.

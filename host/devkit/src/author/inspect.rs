@@ -6,7 +6,7 @@ use clap::Args;
 use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::base::MAX_AGREED_BYTES;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
-use eigenshift_plugin::inspect::{Interface, Report, inspect};
+use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, Manifest, files};
 use eigenshift_types::{Bundle, Bytes};
 

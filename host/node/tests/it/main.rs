@@ -14,6 +14,7 @@ mod approvals;
 mod assignment;
 mod backoff;
 mod batches;
+mod binding;
 mod bridge;
 mod byzantine_leader;
 mod captured;

@@ -182,6 +182,14 @@ impl Report {
         self.has_export("eigenshift:observation/observer")
     }
 
+    /// Whether the component can read the AVS's chain. Its manifest may allow more than it uses.
+    #[must_use]
+    pub fn reads_chain(&self) -> bool {
+        self.imports
+            .iter()
+            .any(|import| import.name.starts_with("eigenshift:avs/chain@") && !import.functions.is_empty())
+    }
+
     /// Refuses a bundle that has the `[observe]` table without the `observer` export, or the reverse.
     pub fn check_observer(&self, manifest: &Manifest) -> Result<(), LoadError> {
         match (manifest.observe.is_some(), self.exports_observer()) {

@@ -17,6 +17,13 @@ pub enum JoinError {
     /// A publisher's secret key is publicly known, so anybody could sign a release.
     #[error("{0}; ask the AVS's team for a descriptor without it")]
     KnownPublisher(String),
+    /// The plugin reads a chain at a question's block, and that chain's endpoints prune the state before the question's deadline. After
+    /// an outage, or a wait for finality, the node could not respond.
+    #[error(
+        "{problem}, and the plugin reads that chain: add an archive endpoint to {flag}, or pass --no-archive if the AVS's team \
+         says that it reads only headers and events"
+    )]
+    PrunedState { problem: String, flag: &'static str },
     /// The descriptor names a member at a private address, and the operator has not allowed that address.
     #[error(
         "the descriptor names the member {0}, which has a private address: if you expect that, name the member with --member, or allow \
@@ -64,6 +71,7 @@ impl JoinError {
             Self::Endpoint { .. } => "join-endpoint",
             Self::NoContract { .. } => "join-no-contract",
             Self::KnownPublisher(_) => "join-known-publisher",
+            Self::PrunedState { .. } => "join-pruned-state",
             Self::PrivateMember(_) => "join-private-member",
             Self::NoMember(_) => "join-no-member",
             Self::OtherCluster { .. } => "join-other-cluster",

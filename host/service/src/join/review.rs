@@ -5,14 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eigenshift_chain::development::{Key, known_keys};
+use eigenshift_chain::development::{Key, is_development_chain, known_keys};
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::settings::{ContractTerms, Terms, terms_of};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_plugin::egress::{Host, Pattern, Policy, Rule, Target, filter};
-use eigenshift_plugin::{Import, Manifest, files};
+use eigenshift_plugin::inspect::inspect;
+use eigenshift_plugin::{Manifest, files};
 use eigenshift_release::descriptor::{Descriptor, printable};
 use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Source, SourceError, Unavailable};
 use eigenshift_types::{Address, AvsId, B256, Bundle, ClusterId};
@@ -40,6 +41,8 @@ pub struct ReviewOptions {
     pub has_own_members: bool,
     pub bootstrap: bool,
     pub outbound_only: bool,
+    /// Whether the operator accepts an endpoint that prunes the state which the plugin reads.
+    pub no_archive: bool,
 }
 
 /// What the checks found.
@@ -110,11 +113,13 @@ pub async fn review(
         let cluster = avs.cluster.clone().unwrap_or_default();
         cluster.check_new().map_err(|error| JoinError::Flags(format!("the descriptor's [cluster]: {error}")))?;
         let deadline = cluster.deadline();
+        // Otherwise the node chooses the confirmations, once it has loaded the plugin.
+        let has_terms = cluster.has_confirmations() || is_development_chain(avs.chain_id);
         let settings = cluster.settings(avs.registry(), avs.curve).ok();
-        review.terms = settings.as_ref().map(terms_of);
-        review.warnings.extend(review.terms.as_ref().and_then(|terms| contract.warning(&terms.quorums)));
+        review.terms = settings.as_ref().filter(|_| has_terms).map(terms_of);
+        review.warnings.extend(settings.as_ref().and_then(|settings| contract.warning(&settings.quorums)));
         let deadline_ms = settings.map(|settings| deadline.millis(&settings));
-        let pruned = pruned_states(env, avs, &review.manifest, deadline_ms).await;
+        let pruned = pruned_states(env, options, avs, &review, deadline_ms).await?;
         review.warnings.extend(pruned);
         return Ok(review);
     }
@@ -139,16 +144,27 @@ pub async fn review(
     review.warnings = limit_warnings(&review.bundle, Some(avs), Some(&status));
     review.terms = status.settings.as_ref().map(terms_of);
     review.warnings.extend(review.terms.as_ref().and_then(|terms| new_member_warning(terms, &contract)));
-    let pruned = pruned_states(env, avs, &review.manifest, status.questions.deadline_ms).await;
+    let pruned = pruned_states(env, options, avs, &review, status.questions.deadline_ms).await?;
     review.warnings.extend(pruned);
     Ok(review)
 }
 
-/// Warns of each chain whose endpoints prune, before a question's deadline, the state that the plugin may read.
-async fn pruned_states(env: &Env, avs: &AvsConfig, manifest: &Manifest, deadline_ms: Option<u64>) -> Vec<String> {
+/// Warns of each chain whose endpoints prune, before a question's deadline, the state that the plugin may read. Fails if the plugin
+/// reads that state for its responses, because such questions would be lost.
+async fn pruned_states(
+    env: &Env,
+    options: &ReviewOptions,
+    avs: &AvsConfig,
+    Review { bundle, manifest, .. }: &Review,
+    deadline_ms: Option<u64>,
+) -> Result<Vec<String>, JoinError> {
+    // The node reports an invalid component when it loads it.
+    let Ok(report) = block_in_place(|| inspect(bundle.component())) else { return Ok(Vec::new()) };
+    // Any other plugin may read the chain only for its own callbacks, at a recent block.
+    let needs_archive = report.is_hosted() && manifest.state.is_none() && !options.no_archive;
     let deadline_ms = deadline_ms.filter(|ms| *ms > 0).unwrap_or(DEFAULT_DEADLINE_MS);
     let mut chains = Vec::new();
-    if manifest.imports.contains(&Import::Chain) {
+    if report.reads_chain() {
         chains.push((&avs.rpc, avs.chain_id, "--rpc", deadline_ms));
     }
     for declared in &manifest.chains {
@@ -161,15 +177,19 @@ async fn pruned_states(env: &Env, avs: &AvsConfig, manifest: &Manifest, deadline
         // `check_contracts` has reported an endpoint that fails.
         let Ok(chain) = avs.connect(rpc, Some(id), env).await else { continue };
         let Some(time) = BlockTime::read(&chain).await else { continue };
-        if time.is_pruned_after(&chain, age_ms).await {
-            warnings.push(format!(
-                "the endpoint of chain {id} prunes a question's state before its deadline: {}. Ask the team whether the \
-                 plugin calls contracts at a question's block; if so, add an archive endpoint to {flag}",
-                time.full_node_history()
-            ));
+        if !time.is_pruned_after(&chain, age_ms).await {
+            continue;
         }
+        let history = time.full_node_history();
+        let problem = format!("the endpoint of chain {id} prunes a question's state before its deadline: {history}");
+        if needs_archive {
+            return Err(JoinError::PrunedState { problem, flag });
+        }
+        warnings.push(format!(
+            "{problem}. Ask the team whether the plugin calls contracts at a question's block; if so, add an archive endpoint to {flag}"
+        ));
     }
-    warnings
+    Ok(warnings)
 }
 
 /// Says why a new member does not sign under the cluster's terms as they are.

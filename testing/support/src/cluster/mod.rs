@@ -138,6 +138,8 @@ pub struct Plan {
     pub anvil: Option<EthereumChain>,
     /// Time between two blocks of the chain in this process.
     pub block: Duration,
+    /// Changes that chain's other options.
+    pub chain: fn(&mut EmbeddedOptions),
     /// Whether that chain's timestamps match the system clock. Otherwise they begin at a fixed date in the past.
     pub real_time: bool,
     /// Whether the test waits for an election, or for a member to be marked as down. If so, both take about three seconds. Otherwise they
@@ -162,6 +164,7 @@ impl Plan {
             compiler: Compiler::InThisProcess,
             anvil: None,
             block: BLOCK_INTERVAL,
+            chain: |_| {},
             real_time: false,
             failover: false,
             timing_factor: 1,
@@ -268,6 +271,7 @@ impl Cluster {
             (Arc::new(anvil.clone()), None)
         } else {
             let mut options = EmbeddedOptions { block_interval: plan.block, funded, ..EmbeddedOptions::default() };
+            (plan.chain)(&mut options);
             if plan.real_time {
                 options.start_time = env.clock.unix_ms() / 1000;
             }

@@ -289,6 +289,10 @@ impl Guest {
             // The standard streams reach the log, too.
             imports.extend(interfaces("log"));
         }
+        if self.unused.contains(&AVS_BASE) {
+            // Their manifests allow `Context::chain`, which is linked only once an author uses it.
+            imports.extend(interfaces("chain"));
+        }
         let imported = &names(self.imports) | &names(self.unused);
         for (what, found, expected) in [("imports", imports, imported), ("exports", exports, names(self.exports))] {
             if found != expected {

@@ -85,6 +85,7 @@ impl Runner<'_> {
         let contract = self.recorded.task.service.service_manager;
         self.step("question", format!("to {contract} in block {}, for {gas_used} gas", receipt.block.number));
         let plan = self.plan_question(asked).await?;
+        let calls_before = self.plugin.totals().calls;
         let task = self.create_task(plan)?;
         let items = self.responses(&task, Arc::clone(&asked.reader)).await?;
         self.note_responses(&items);
@@ -99,6 +100,9 @@ impl Runner<'_> {
         let answered = self.send_answer(asked, &task, &signed, block).await?;
         if !self.is_answered(asked, &task, answered.receipt.block).await? {
             return Err(refused("`is-answered` is false after the answer, so nodes would answer again"));
+        }
+        if self.plugin.base().is_some_and(|base| base.is_hosted) {
+            self.step("calls", format!("{} of the plugin", self.plugin.totals().calls - calls_before));
         }
         Ok(items)
     }

@@ -1,0 +1,163 @@
+//! The host answers an `AvsBase` for the template's plugin, and binds each answer to its block as the contract demands.
+
+use std::time::Duration;
+
+use alloy_sol_types::SolValue;
+use eigenshift_chain::TransactionRequest;
+use eigenshift_chain::embedded::EmbeddedOptions;
+use eigenshift_ledger::Settings;
+use eigenshift_ledger::settings::Mode;
+use eigenshift_node::local::setup;
+use eigenshift_node::{Deadline, Entrance, Logic, NodeError};
+use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait};
+use eigenshift_testing::sandbox::shipped;
+use eigenshift_types::{Outcome, U256};
+
+use crate::fees::calldata;
+
+const SQUARES: &str = include_str!("../../../../plugins/templates/squares/rust/contracts/out/Squares.json");
+/// The same contract, as release 0.6 compiled it.
+const OLD_SQUARES: &str = include_str!("Squares-0.6.json");
+/// It logs its certificates for mirrors.
+const LOGGED_SQUARES: &str = include_str!("../../../../testing/support/contracts/out/LoggedSquares.json");
+
+/// Not a development chain.
+const CHAIN_ID: u64 = 999_999;
+
+fn plugin() -> Logic {
+    Logic::plugin(shipped("squares-avs"), Grants::all())
+}
+
+async fn prepare(plan: Plan, contract: &str) -> Cluster {
+    let settings = |settings: &mut Settings| {
+        settings.confirmations = Some(0);
+        settings.expiry = Settings::new(settings.registry).expiry;
+        settings.max_open_tasks = 16;
+        settings.rotation.mode = Mode::Assignment;
+    };
+    let mut cluster = Cluster::prepare(&Plan { settings, ..plan }).await;
+    let owner = setup(&*cluster.chain, &cluster.env, &cluster.owner);
+    let deployed = owner.deploy(contract, &cluster.registry.address().abi_encode()).await.unwrap();
+    cluster.service.service_manager = deployed;
+    cluster.plugins = shared_plugins(&cluster.env);
+    cluster
+}
+
+async fn start(cluster: &mut Cluster) {
+    for number in 0..cluster.operators.len() {
+        cluster.run(number, plugin()).await;
+    }
+    cluster.wait_voters(cluster.operators.len()).await;
+}
+
+/// Returns the question's block.
+async fn ask(cluster: &Cluster, number: u32) -> u64 {
+    let owner = setup(&*cluster.chain, &cluster.env, &cluster.owner);
+    let call = calldata("ask(uint256)", &number.abi_encode());
+    owner.send(cluster.service.service_manager, call).await.unwrap().block.number
+}
+
+/// Waits until a question has its answer, and checks it at the contract. Returns the answer's block.
+async fn answered(cluster: &Cluster, index: u32, square: u32) -> u64 {
+    let (_, outcome) = cluster.ended(index).await;
+    let Outcome::Finalized { block, .. } = outcome else { panic!("question {index}: {outcome:?}") };
+    let call = calldata("answers(uint32)", &index.abi_encode());
+    let stored = cluster.chain.call(cluster.service.service_manager, call.into(), block.hash).await.unwrap();
+    assert_eq!(U256::from_be_slice(&stored), U256::from(square));
+    block.number
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_question_costs_each_node_one_plugin_call_with_a_new_or_an_old_contract() {
+    for contract in [SQUARES, OLD_SQUARES] {
+        let mut cluster = prepare(Plan::of(3), contract).await;
+        start(&mut cluster).await;
+        let calls = || Vec::from_iter(cluster.live().map(|at| cluster.handle(at).usage().unwrap().totals.calls));
+        // With three equal stakes, every operator signs. The first question also loads the plugin's filters.
+        ask(&cluster, 2).await;
+        answered(&cluster, 0, 4).await;
+        let before = calls();
+        for index in 1..=3 {
+            ask(&cluster, index + 2).await;
+            answered(&cluster, index, (index + 2).pow(2)).await;
+        }
+        assert_eq!(calls(), Vec::from_iter(before.iter().map(|calls| calls + 3)));
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn questions_are_answered_after_the_chain_has_forgotten_their_blocks() {
+    let mut cluster = prepare(Plan::of(3), SQUARES).await;
+    let start_block = ask(&cluster, 2).await;
+    let chain = cluster.embedded.clone().unwrap();
+    // The later two share a block, and so a batch.
+    chain.set_automine(false).await.unwrap();
+    let nonce = cluster.chain.transaction_count(cluster.owner.address()).await.unwrap();
+    for (nonce, number) in (nonce..).zip([3_u32, 4]) {
+        let call = calldata("ask(uint256)", &number.abi_encode());
+        let request = TransactionRequest::call(cluster.service.service_manager, call);
+        let signed = cluster.chain.prepare(&cluster.owner, &request, nonce, 0).await.unwrap();
+        cluster.chain.send(&signed).await.unwrap();
+    }
+    for _ in 0..300 {
+        chain.mine_now().await.unwrap();
+    }
+    cluster.operators[0].setup = Box::new(move |setup| {
+        if let Entrance::Found { start_block: first, .. } = &mut setup.options.entrance {
+            *first = start_block;
+        }
+    });
+    start(&mut cluster).await;
+    for (index, square) in [(0, 4), (1, 9), (2, 16)] {
+        assert!(answered(&cluster, index, square).await > start_block + 256);
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_for_mirrors_waits_until_its_question_is_final() {
+    const DEPTH: u64 = 12;
+    let chain = |options: &mut EmbeddedOptions| {
+        options.chain_id = CHAIN_ID;
+        options.finality_depth = DEPTH;
+    };
+    let mut cluster = prepare(Plan { chain, ..Plan::of(1) }, LOGGED_SQUARES).await;
+    start(&mut cluster).await;
+    let asked_in = ask(&cluster, 3).await;
+    assert!(answered(&cluster, 0, 9).await > asked_in + DEPTH);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_waits_for_finality_unless_its_contract_checks_the_hash() {
+    for (contract, expected) in [(SQUARES, Some(2)), (OLD_SQUARES, None), (LOGGED_SQUARES, None)] {
+        let mut cluster = prepare(Plan { chain: |options| options.chain_id = CHAIN_ID, ..Plan::of(1) }, contract).await;
+        cluster.operators[0].setup = Box::new(|setup| setup.chooses_confirmations = true);
+        start(&mut cluster).await;
+        let settings = wait(cluster.handle(0), "the settings", |state| state.settings.clone()).await;
+        assert_eq!(settings.confirmations, expected);
+        ask(&cluster, 5).await;
+        answered(&cluster, 0, 25).await;
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cluster_starts_whose_questions_would_expire_before_finality() {
+    let chain = |options: &mut EmbeddedOptions| {
+        options.chain_id = CHAIN_ID;
+        options.finality_depth = 200;
+    };
+    let mut cluster = prepare(Plan { chain, block: Duration::from_secs(1), ..Plan::of(1) }, OLD_SQUARES).await;
+    for _ in 0..210 {
+        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
+    }
+    cluster.operators[0].setup = Box::new(|setup| {
+        setup.chooses_confirmations = true;
+        setup.deadline = Deadline::After(Duration::from_secs(180));
+    });
+    let Err(error) = cluster.try_run(0, plugin()).await else { panic!("the cluster has started") };
+    assert!(matches!(error, NodeError::Settings(why) if why.contains("finality")), "{error}");
+}
