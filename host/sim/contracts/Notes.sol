@@ -14,6 +14,9 @@ contract Notes is AvsBase, SharedState {
 
     uint64 private immutable WINDOW;
 
+    /// @notice State that no question covers.
+    uint64 public level;
+
     constructor(ICertificateChecker checker, uint64 window) AvsBase(checker) {
         WINDOW = window;
     }
@@ -24,6 +27,10 @@ contract Notes is AvsBase, SharedState {
             if (number % 5 == 0) emit Erased(number);
             else emit Written(number);
         }
+    }
+
+    function setLevel(uint64 next) external {
+        level = next;
     }
 
     function advance() external {

@@ -18,6 +18,7 @@
 //! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
 //! - `providers`: JSON-RPC endpoints that give wrong replies. `reads`: the real client's reads from them, and their judge.
 //! - `tally`: questions that a plugin or an endpoint hides, and an answer that a late reorg drops. `tally_plugin`: their logic.
+//! - `orphans`: answers from a replaced block, and late answers. `avs_base`: the protocol that `notes` and `tally_plugin` share.
 //! - `captured`: a leader overwrites the other nodes' ledgers.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
@@ -35,6 +36,7 @@
 //! - `truth`: the invariants that are checked continuously. `recorder`: reads the log lines. `report`: what a run prints.
 
 mod adversary;
+mod avs_base;
 mod batches;
 mod callbacks;
 mod captured;
@@ -57,6 +59,7 @@ mod observations;
 mod observer;
 mod old_ledger;
 mod options;
+mod orphans;
 mod outages;
 mod pace_change;
 mod ports;
@@ -244,7 +247,7 @@ async fn capture(options: &Options, how: &str, plan: captured::Plan) -> String {
     format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
-/// Simulates one cluster that could lose questions. Returns what the run prints.
+/// Simulates one cluster that could lose questions, or answer them from an orphaned block. Returns what the run prints.
 async fn lose_questions(options: &Options, scenario: &str, case: tally::Case) -> String {
     let seed = options.seed;
     let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };

@@ -9,6 +9,7 @@ use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use async_trait::async_trait;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error};
+use eigenshift_engine::logic::base::{Binding, Contracts};
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::state::{Draft, Options, Settings, SharedState, Store};
 use eigenshift_engine::logic::versions::ShadowLogic;
@@ -16,6 +17,7 @@ use eigenshift_engine::logic::{Numbering, TaskSource, TaskSubmission};
 use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_env::sim::{Dice, SimDisk};
 use eigenshift_env::{Disk, Env, Pool};
+use eigenshift_types::avs_base::{Asked, isAnsweredCall};
 use eigenshift_types::logic::{
     AggregateKey, CallError, EventFilter, PeerResponse, ProcessError, Signable, SubmissionCertificate,
     SubmissionDecision, Task, Trigger, TriggerPlan,
@@ -23,19 +25,16 @@ use eigenshift_types::logic::{
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 use parking_lot::Mutex;
 
-use crate::callbacks::{event_filter, invalid_task, malformed, new_task, signable, transaction, trap, view};
-use crate::questions::{isAnsweredCall, key};
+use crate::avs_base::{self, envelope};
+use crate::callbacks::{event_filter, invalid_task, malformed, signable, transaction, trap, view};
+use crate::questions::key;
 use crate::reads::Reader;
 
 sol! {
     #[derive(Debug)]
     struct Checkpoint { bytes32 root; uint64 nextBlock; uint32 nextLog; }
     struct Step { uint32 number; Checkpoint start; bytes32 parentHash; uint8 misses; }
-    struct Question { uint32 index; uint32 createdBlock; uint64 deadline; address consumer; uint32 callbackGas; bytes request; }
-    /// A task's request, as the SDKs encode it.
-    struct Envelope { address from; uint32 index; uint32 createdBlock; uint64 deadline; address consumer; uint32 callbackGas; Step step; }
 
-    event Asked(uint32 indexed index, Question question);
     event StateAdvanced(uint32 indexed number, Checkpoint checkpoint);
     event StateReset(uint64 firstBlock);
     event Written(uint64 number);
@@ -44,7 +43,8 @@ sol! {
     function note(uint64 first, uint32 many);
     function advance();
     function resetState(uint64 firstBlock);
-    function answer(Question question, bytes response, bytes proof);
+    function setLevel(uint64 next);
+    function level() view returns (uint64);
     function isStepDue() view returns (bool);
     function stateContains(bytes key, bytes value, bytes32[] proof) view returns (bool);
 }
@@ -55,7 +55,7 @@ const CODE: &str = include_str!("../contracts/out/Notes.json");
 pub const DIRECTORY: &str = "/data/avs/oracle/state";
 const TIMER_INTERVAL: Duration = Duration::from_secs(3);
 /// The contract ignores what follows the checkpoint in a response, but the signatures cover it.
-const CHECKPOINT_BYTES: usize = 96;
+pub const CHECKPOINT_BYTES: usize = 96;
 
 /// An event writes or erases the key that is its number modulo this.
 pub const KEYS: u64 = 23;
@@ -106,7 +106,7 @@ impl Shape {
 /// What the logic of all operators shares with the run.
 #[derive(Default)]
 pub struct Notebook {
-    /// The new root behind each digest that some operator's logic has derived.
+    /// The new root behind each block-bound digest that some operator's logic has derived.
     pub roots: BTreeMap<B256, B256>,
     /// The power of this operator fails at one of the writes that follow its next step.
     pub doomed: Option<u64>,
@@ -145,12 +145,18 @@ pub struct Folder {
     digest: B256,
     serial: u8,
     state: SharedState,
+    contracts: Contracts,
 }
 
-fn question(task: &Task) -> Result<(Question, Step), CallError> {
-    let Envelope { index, createdBlock, deadline, consumer, callbackGas, step, .. } =
-        Envelope::abi_decode(&task.request).map_err(invalid_task)?;
-    Ok((Question { index, createdBlock, deadline, consumer, callbackGas, request: step.abi_encode().into() }, step))
+fn step(task: &Task) -> Result<Step, CallError> {
+    Step::abi_decode(&envelope(task)?.question.request).map_err(invalid_task)
+}
+
+/// Returns the unbound digest of a response, and its root unless the step leaves that unchanged.
+fn parse(task: &Task, payload: &Bytes) -> Result<(B256, Option<B256>), CallError> {
+    let checkpoint = payload.get(..CHECKPOINT_BYTES).unwrap_or_default();
+    let root = Checkpoint::abi_decode_validate(checkpoint).map_err(invalid_task)?.root;
+    Ok((avs_base::unbound_digest(task, payload)?, (root != step(task)?.start.root).then_some(root)))
 }
 
 impl Folder {
@@ -170,7 +176,7 @@ impl Folder {
         options.whole_transactions = host.shape.has_whole_transactions();
         let state =
             SharedState::new(Arc::clone(&host.store), settings, Arc::clone(chain), is_shadow).with_options(options);
-        Self { host: Arc::clone(host), digest, serial, state }
+        Self { host: Arc::clone(host), digest, serial, state, contracts: Contracts::new(Arc::clone(&host.chain)) }
     }
 
     fn fold(&self, events: &[EventLog], mut map: Draft) -> Result<Draft, CallError> {
@@ -212,17 +218,20 @@ impl Folder {
         Ok(map)
     }
 
-    /// The digest is that of `AvsBase`.
-    fn signable(&self, task: &Task, payload: &Bytes) -> Result<Signable, CallError> {
-        let (question, step) = question(task)?;
-        let checkpoint = payload.get(..CHECKPOINT_BYTES).unwrap_or_default();
-        let root = Checkpoint::abi_decode_validate(checkpoint).map_err(invalid_task)?.root;
-        let question = keccak256(question.abi_encode());
-        let digest = keccak256((task.service.chain_id, self.host.contract, question, keccak256(payload)).abi_encode());
-        if root != step.start.root {
-            self.host.notebook.lock().roots.insert(digest, root);
+    /// Binds the result of [`parse`] to the task's block.
+    async fn message(&self, task: &Task, (digest, new_root): (B256, Option<B256>)) -> Result<B256, CallError> {
+        let message = avs_base::message(&self.contracts, task, digest).await?;
+        self.host.notebook.lock().roots.extend(new_root.map(|root| (message, root)));
+        Ok(message)
+    }
+
+    async fn signables(&self, task: &Task, responses: &[Bytes]) -> Result<Vec<Signable>, CallError> {
+        let mut signables = Vec::new();
+        for payload in responses {
+            let message = self.message(task, parse(task, payload)?).await?;
+            signables.push(signable(key()?, payload.clone(), message));
         }
-        Ok(signable(key()?, payload.clone(), digest))
+        Ok(signables)
     }
 
     async fn holds(&self, call: Vec<u8>, block: BlockRef) -> Result<bool, CallError> {
@@ -254,7 +263,7 @@ impl Callbacks for Folder {
         let response = response.await;
         let Some(reader) = &host.reader else { return Ok(vec![response?]) };
         // Both run even if one fails, so that neither hides a wrong result of the other.
-        let start = question(task)?.1.start;
+        let start = step(task)?.start;
         let response = reader.judge_step(host, start, folded.into_inner(), response).await;
         let reads = reader.read(host, task.reference_block).await?;
         Ok(vec![[response?.to_vec(), reads.to_vec()].concat().into()])
@@ -266,7 +275,7 @@ impl Callbacks for Folder {
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
-        responses.iter().map(|payload| self.signable(task, payload)).collect()
+        self.signables(task, responses).await
     }
 
     async fn on_leader_process_task_response(
@@ -274,8 +283,17 @@ impl Callbacks for Folder {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        let Signable { key, digest, .. } = self.signable(task, &response.payload).map_err(malformed)?;
-        Ok(AggregateKey { task_index: task.index, key, digest })
+        let parsed = parse(task, &response.payload).map_err(malformed)?;
+        let digest = self.message(task, parsed).await?;
+        Ok(AggregateKey { task_index: task.index, key: key()?, digest })
+    }
+
+    async fn binding(&self, task: &Task) -> Result<Binding, CallError> {
+        self.contracts.binding(task).await
+    }
+
+    async fn unbound_digest(&self, task: &Task, payload: &Bytes) -> Result<B256, ProcessError> {
+        Ok(parse(task, payload).map_err(malformed)?.0)
     }
 
     fn shared_state(&self) -> Option<&SharedState> {
@@ -294,7 +312,7 @@ impl Callbacks for Folder {
 #[async_trait]
 impl ShadowLogic for Folder {
     async fn answers(&self, task: &Task) -> Result<Vec<Signable>, CallError> {
-        self.on_task_request(task).await?.iter().map(|payload| self.signable(task, payload)).collect()
+        self.signables(task, &self.on_task_request(task).await?).await
     }
 }
 
@@ -320,10 +338,7 @@ impl TaskSource for Folder {
             });
         };
         let asked = decode::<Asked>(log).ok_or_else(|| CallError::InvalidTrigger("another event".to_owned()))?;
-        let Question { index, createdBlock, deadline, consumer, callbackGas, request } = asked.question;
-        let step = Step::abi_decode(&request).map_err(invalid_task)?;
-        let envelope = Envelope { from: log.address, index, createdBlock, deadline, consumer, callbackGas, step };
-        Ok(new_task(Some(index), envelope.abi_encode()))
+        avs_base::plan(log.address, asked)
     }
 }
 
@@ -336,14 +351,10 @@ impl TaskSubmission for Folder {
         _: bool,
         _: BlockRef,
     ) -> Result<SubmissionDecision, CallError> {
-        let Some(SubmissionCertificate { payload, proof, .. }) = certificates.first() else {
-            return Ok(SubmissionDecision::NotYet);
-        };
-        let call = answerCall { question: question(task)?.0, response: payload.clone(), proof: proof.clone() };
-        Ok(SubmissionDecision::Submit(transaction(self.host.contract, call.abi_encode())))
+        avs_base::submit(task, certificates)
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
-        self.holds(isAnsweredCall { index: question(task)?.0.index }.abi_encode(), block).await
+        self.holds(isAnsweredCall { index: envelope(task)?.question.index }.abi_encode(), block).await
     }
 }

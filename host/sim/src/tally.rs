@@ -7,6 +7,7 @@ use std::time::Duration;
 use alloy_sol_types::SolCall;
 use eigenshift_chain::Chain;
 use eigenshift_chain::calls::try_call;
+use eigenshift_engine::logic::base::Contracts;
 use eigenshift_engine::status::{MissCause, TallyStatus};
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
@@ -19,6 +20,7 @@ use crate::cluster::limits::GWEI;
 use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, CustomAvs, Operator, Order};
 use crate::logic::Versions;
 use crate::notes::{advanceCall, resetStateCall};
+use crate::orphans::{SLOW_FINALITY_DEPTH, Script};
 use crate::questions::Style;
 use crate::report::{fail, note, required, untested};
 use crate::storm::publish;
@@ -29,11 +31,13 @@ pub const OPERATORS: u64 = 3;
 /// Covers the six minutes between two rounds of the tally.
 const STEP_TIMEOUT: Duration = Duration::from_secs(450);
 /// Lets the tally read a question before a reorg drops it.
-const FINALITY_DEPTH: u64 = 32;
+pub const FINALITY_DEPTH: u64 = 32;
 /// Unless it is held, the cursor passes a question within this time: finality, a margin of 64 blocks, and a scan interval.
 const CURSOR_LAG: Duration = Duration::from_secs(140);
 /// Longer than the ten minutes for which other checks hold a task.
 const STALL: Duration = Duration::from_secs(630);
+/// Keeps the stall well below 256 blocks. After those, the contract lacks the block's hash, and no answer counts before finality.
+const STALLED_BLOCK_INTERVAL: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Case {
@@ -41,18 +45,24 @@ pub enum Case {
     Misses(MissCause),
     /// Finality stalls, and then a reorg drops an old answer.
     AnswerDropped,
+    /// A scenario of `orphans`, which has its own judge.
+    Orphans(Script),
 }
 
-pub const SCENARIOS: [(&str, Case); 4] = [
+pub const SCENARIOS: [(&str, Case); 8] = [
     ("tally-wrong-filter", Case::Misses(MissCause::Filtered)),
     ("tally-wrong-is-answered", Case::Misses(MissCause::CalledAnswered)),
     ("tally-omitted-logs", Case::Misses(MissCause::NoEvent)),
     ("answer-dropped-before-finality", Case::AnswerDropped),
+    ("orphaned-answer", Case::Orphans(Script::OfferedAtOnce)),
+    ("orphaned-answer-late", Case::Orphans(Script::OfferedLate)),
+    ("answer-after-256-blocks", Case::Orphans(Script::Outage)),
+    ("answer-awaits-finality", Case::Orphans(Script::OutageBeforeFinality)),
 ];
 
 impl Case {
     pub fn cluster(self) -> Attack {
-        let retention = if self.fault().is_some() { 1024 } else { 2 };
+        let retention = if matches!(self, Self::AnswerDropped) { 2 } else { 1024 };
         Attack { custom: Some(Box::leak(Box::new(self))), retention, ..Attack::honest(Style::Ignores) }
     }
 
@@ -63,11 +73,10 @@ impl Case {
     /// Returns the run's summary.
     pub async fn run(self, cluster: &Cluster, dice: &Dice) -> String {
         cluster.settled().await;
-        ask(cluster, 1).await;
-        let asked_in = ask(cluster, 1).await;
         match self {
             Self::Misses(fault) => Box::pin(miss_questions(cluster, dice, fault)).await,
-            Self::AnswerDropped => Box::pin(drop_answer(cluster, dice, asked_in)).await,
+            Self::AnswerDropped => Box::pin(drop_answer(cluster, dice)).await,
+            Self::Orphans(script) => return Box::pin(script.run(cluster, dice)).await,
         }
         judge(cluster, None).await;
         format!("{} questions answered or named", count(cluster).await)
@@ -78,7 +87,14 @@ impl CustomAvs for Case {
     fn logic(&self, cluster: &Cluster, operator: &Operator, env: &Env) -> Logic {
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = cluster.oracle(operator, env, &chain);
-        let fixed = Plugin { digest: oracle.digest, fault: None, contract: cluster.service.service_manager, chain };
+        let fixed = Plugin {
+            digest: oracle.digest,
+            fault: None,
+            ignores: !matches!(self, Self::Orphans(_)),
+            contract: cluster.service.service_manager,
+            contracts: Arc::new(Contracts::new(Arc::clone(&chain))),
+            chain,
+        };
         let first = Arc::new(Plugin { fault: self.fault(), ..fixed.clone() });
         let others = Arc::new(Versions { oracle, plugin: None, notes: None, tally: Some(fixed) });
         Logic::NativeVersions { first, others }
@@ -86,7 +102,8 @@ impl CustomAvs for Case {
 
     /// Only a cluster that does not wait for finality works on what a reorg can drop.
     fn adjust(&self, settings: &mut Settings) {
-        settings.confirmations = settings.confirmations.or(Some(1));
+        settings.confirmations =
+            if matches!(self, Self::Orphans(_)) { Some(0) } else { settings.confirmations.or(Some(1)) };
     }
 
     fn configure(&self, _: &mut AvsSetup, _: &Cluster, _: &Operator) {}
@@ -95,13 +112,18 @@ impl CustomAvs for Case {
         Some(Duration::from_secs(86_400))
     }
 
-    /// With the larger depth, no block of the run becomes final.
+    /// With the largest depth, no block of the run becomes final.
     fn finality_depth(&self) -> Option<u64> {
-        Some(if self.fault().is_some() { FINALITY_DEPTH } else { 10_000 })
+        Some(match self {
+            Self::AnswerDropped => 10_000,
+            Self::Orphans(Script::OutageBeforeFinality) => SLOW_FINALITY_DEPTH,
+            _ => FINALITY_DEPTH,
+        })
     }
 }
 
 async fn miss_questions(cluster: &Cluster, dice: &Dice, fault: MissCause) {
+    ask(cluster, 2).await;
     let omit = |blocks| cluster.endpoints().for_each(|endpoint| endpoint.missing.lock().logs_between = blocks);
     // Usually these blocks also have the answer to the previous question, which must cause no alert.
     let first = cluster.head().number + 1;
@@ -135,11 +157,14 @@ async fn miss_questions(cluster: &Cluster, dice: &Dice, fault: MissCause) {
     }
 }
 
-/// Question 1 is in the block `asked_in`. Without the wait for finality, the later tasks would evict its task.
-async fn drop_answer(cluster: &Cluster, dice: &Dice, asked_in: u64) {
+/// Without the wait for finality, the later tasks would evict that of question 1.
+async fn drop_answer(cluster: &Cluster, dice: &Dice) {
+    let asked_in = ask(cluster, 2).await;
     ask(cluster, 4).await;
     judge(cluster, None).await;
+    required(cluster.chain.set_block_interval(STALLED_BLOCK_INTERVAL));
     sleep(STALL).await;
+    required(cluster.chain.set_block_interval(BLOCK_INTERVAL));
     restart(cluster, dice).await;
     ask(cluster, 5).await;
     judge(cluster, None).await;
@@ -150,7 +175,7 @@ async fn drop_answer(cluster: &Cluster, dice: &Dice, asked_in: u64) {
 }
 
 /// Returns the block of the last question.
-async fn ask(cluster: &Cluster, questions: usize) -> u64 {
+pub async fn ask(cluster: &Cluster, questions: usize) -> u64 {
     let mut block = 0;
     for _ in 0..questions {
         // The reset lets the next step begin while the previous one is unanswered.
@@ -161,7 +186,7 @@ async fn ask(cluster: &Cluster, questions: usize) -> u64 {
 }
 
 /// Replaces the blocks after `kept`. The pool loses the operators' transactions, and the questions too if `drops_questions`.
-async fn reorganise(cluster: &Cluster, kept: u64, drops_questions: bool) {
+pub async fn reorganise(cluster: &Cluster, kept: u64, drops_questions: bool) {
     note(format_args!("a reorg replaces the blocks after {kept}"));
     let chain = &cluster.chain;
     // No transaction pays this fee, so the new blocks are empty.
@@ -183,7 +208,7 @@ async fn restart(cluster: &Cluster, dice: &Dice) {
     cluster.settled().await;
 }
 
-async fn count(cluster: &Cluster) -> u32 {
+pub async fn count(cluster: &Cluster) -> u32 {
     let count = try_call(&cluster.chain, cluster.service.service_manager, countCall {}, cluster.head().hash).await;
     required(count).unwrap_or_else(|| untested("the contract counts its questions"))
 }

@@ -1,30 +1,30 @@
-//! Logic that gives each step of `Notes` the same answer, and ignores some on purpose. Its first version may have a bug.
+//! Logic that answers each step of `Notes` with the contract's level. It may ignore some on purpose, and its first version may have a bug.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use alloy_sol_types::{SolCall, SolEvent, SolValue};
+use alloy_sol_types::{SolCall, SolEvent};
 use async_trait::async_trait;
 use eigenshift_chain::Chain;
 use eigenshift_engine::Callbacks;
+use eigenshift_engine::logic::base::{Binding, Contracts};
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Numbering, TaskSource, TaskSubmission};
 use eigenshift_engine::status::MissCause;
+use eigenshift_types::avs_base::Asked;
 use eigenshift_types::logic::{
     AggregateKey, CallError, EventFilter, PeerResponse, ProcessError, Signable, SubmissionCertificate,
     SubmissionDecision, Task, Trigger, TriggerPlan,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes};
 
-use crate::callbacks::{event_filter, invalid_task, new_task, signable, transaction, unavailable};
-use crate::contract;
-use crate::notes::{Asked, Question, Written, answerCall, decode};
+use crate::callbacks::{event_filter, malformed, signable, unavailable, view};
+use crate::notes::{CHECKPOINT_BYTES, Written, decode, levelCall};
 use crate::questions::key;
+use crate::{avs_base, contract};
 
 /// The questions that a wrong `is-answered` or an endpoint hides.
 pub const HIDDEN: Range<u32> = 2..4;
-/// The checkpoint of the empty map.
-const RESPONSE: [u8; 96] = [0; 96];
 
 pub const fn is_ignored(index: u32) -> bool {
     index.is_multiple_of(4)
@@ -35,15 +35,11 @@ pub struct Plugin {
     pub digest: B256,
     /// The logic has a bug if this is `Filtered` or `CalledAnswered`.
     pub fault: Option<MissCause>,
+    /// Whether it ignores the questions that [`is_ignored`] selects.
+    pub ignores: bool,
     pub contract: Address,
     pub chain: Arc<dyn Chain>,
-}
-
-impl Plugin {
-    /// The digest is that of `AvsBase`. A task's request is its encoded question.
-    fn answer_digest(&self, task: &Task, payload: &Bytes) -> B256 {
-        keccak256((task.service.chain_id, self.contract, keccak256(&task.request), keccak256(payload)).abi_encode())
-    }
+    pub contracts: Arc<Contracts>,
 }
 
 #[async_trait]
@@ -60,8 +56,10 @@ impl Callbacks for Plugin {
         Some(Numbering::Contract)
     }
 
-    async fn on_task_request(&self, _: &Task) -> Result<Vec<Bytes>, CallError> {
-        Ok(vec![Bytes::from_static(&RESPONSE)])
+    /// The level follows the checkpoint of the empty map.
+    async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        let level = view(self.chain.as_ref(), self.contract, levelCall {}.abi_encode(), task.reference_block).await?;
+        Ok(vec![[[0; CHECKPOINT_BYTES].as_slice(), &level].concat().into()])
     }
 
     async fn on_submit_task_to_leader(
@@ -70,8 +68,12 @@ impl Callbacks for Plugin {
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
-        let sign = |payload: &Bytes| Ok(signable(key()?, payload.clone(), self.answer_digest(task, payload)));
-        responses.iter().map(sign).collect()
+        let mut signables = Vec::new();
+        for payload in responses {
+            let message = avs_base::message(&self.contracts, task, avs_base::unbound_digest(task, payload)?).await?;
+            signables.push(signable(key()?, payload.clone(), message));
+        }
+        Ok(signables)
     }
 
     async fn on_leader_process_task_response(
@@ -79,7 +81,17 @@ impl Callbacks for Plugin {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        Ok(AggregateKey { task_index: task.index, key: key()?, digest: self.answer_digest(task, &response.payload) })
+        let unbound = self.unbound_digest(task, &response.payload).await?;
+        let digest = avs_base::message(&self.contracts, task, unbound).await?;
+        Ok(AggregateKey { task_index: task.index, key: key()?, digest })
+    }
+
+    async fn binding(&self, task: &Task) -> Result<Binding, CallError> {
+        self.contracts.binding(task).await
+    }
+
+    async fn unbound_digest(&self, task: &Task, payload: &Bytes) -> Result<B256, ProcessError> {
+        avs_base::unbound_digest(task, payload).map_err(malformed)
     }
 
     fn source(&self) -> Option<&dyn TaskSource> {
@@ -104,10 +116,10 @@ impl TaskSource for Plugin {
 
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         let asked = if let Trigger::Event(log) = trigger { decode::<Asked>(log) } else { None };
-        Ok(match asked.filter(|asked| !is_ignored(asked.index)) {
-            Some(asked) => new_task(Some(asked.index), asked.question.abi_encode()),
-            None => TriggerPlan::Ignore("not for this AVS".to_owned()),
-        })
+        match asked.filter(|asked| !(self.ignores && is_ignored(asked.index))) {
+            Some(asked) => avs_base::plan(self.contract, asked),
+            None => Ok(TriggerPlan::Ignore("not for this AVS".to_owned())),
+        }
     }
 }
 
@@ -120,12 +132,7 @@ impl TaskSubmission for Plugin {
         _: bool,
         _: BlockRef,
     ) -> Result<SubmissionDecision, CallError> {
-        let Some(SubmissionCertificate { payload, proof, .. }) = certificates.first() else {
-            return Ok(SubmissionDecision::NotYet);
-        };
-        let question = Question::abi_decode(&task.request).map_err(invalid_task)?;
-        let call = answerCall { question, response: payload.clone(), proof: proof.clone() };
-        Ok(SubmissionDecision::Submit(transaction(self.contract, call.abi_encode())))
+        avs_base::submit(task, certificates)
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {

@@ -995,3 +995,24 @@ fn questions_whose_logs_are_omitted_are_named_until_an_endpoint_serves_them() {
 fn long_an_answer_that_a_reorg_drops_before_finality_is_sent_again_despite_later_tasks_and_restarts() {
     passes("answer-dropped-before-finality");
 }
+
+#[test]
+fn an_answer_from_an_orphaned_block_is_refused_and_replaced() {
+    passes("orphaned-answer");
+}
+
+#[test]
+fn an_answer_from_an_orphaned_block_is_refused_after_the_chain_forgets_the_hash() {
+    passes("orphaned-answer-late");
+}
+
+#[test]
+fn an_answer_that_is_more_than_256_blocks_late_still_arrives() {
+    passes("answer-after-256-blocks");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_an_answer_whose_block_is_forgotten_but_not_final_arrives_after_finality() {
+    passes("answer-awaits-finality");
+}

@@ -8,14 +8,15 @@ use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_engine::status::StateProof;
 use eigenshift_env::Disk;
+use eigenshift_types::avs_base::Asked;
 use eigenshift_types::{B256, Bytes, EventLog, keccak256};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator};
 use crate::notes::{
-    Asked, BALLAST_KEYS, BALLAST_WORDS, Checkpoint, DIRECTORY, Erased, HISTORY_KEY, KEYS, StateAdvanced, StateReset,
-    Step, Written, decode, file_of, stateContainsCall,
+    BALLAST_KEYS, BALLAST_WORDS, Checkpoint, DIRECTORY, Erased, HISTORY_KEY, KEYS, StateAdvanced, StateReset, Step,
+    Written, decode, file_of, stateContainsCall,
 };
 use crate::report::{self, fail, required};
 

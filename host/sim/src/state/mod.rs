@@ -18,6 +18,7 @@ use alloy_sol_types::{SolCall, SolEvent};
 use eigenshift_bls::Scheme;
 use eigenshift_env::Disk;
 use eigenshift_env::sim::Dice;
+use eigenshift_types::avs_base::Asked;
 use futures::future::join;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -28,8 +29,8 @@ use crate::draw::{any, seconds};
 use crate::endpoint::Health;
 use crate::logic::version;
 use crate::notes::{
-    Asked, BROKEN_RELEASE, DIRECTORY, HEAVY, MAX_HEAVY_EVENTS, Shape, StateAdvanced, advanceCall, decode, file_of,
-    noteCall, resetStateCall,
+    BROKEN_RELEASE, DIRECTORY, HEAVY, MAX_HEAVY_EVENTS, Shape, StateAdvanced, advanceCall, decode, file_of, noteCall,
+    resetStateCall,
 };
 use crate::providers;
 use crate::questions::Style;
