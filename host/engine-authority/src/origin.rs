@@ -184,7 +184,7 @@ impl Origin<'_> {
             (TriggerId::Event { .. }, _) => self.check_event().await,
             _ if !self.is_own_index() => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
             _ if own.events_only || self.logic.is_events_only() => {
-                Err(NoResponse::invalid("no event created the task, and `events-only` is set"))
+                Err(NoResponse::invalid("no event created the task, but `events-only` or the plugin demands one"))
             }
             (TriggerId::Request { .. }, None) if self.task.is_none_or(|task| task.spec.keys_expected == 1) => Ok(()),
             (_, None) => Err(NoResponse::invalid(TASK_MISMATCH)),

@@ -10,6 +10,7 @@ use eigenshift_bls::Curve;
 use eigenshift_chain::deploy::init_code;
 use eigenshift_chain::networks::Network;
 use eigenshift_chain::{Chain, Error, EthereumChain, RpcUrl, registry};
+use eigenshift_engine::logic::base::Binding;
 use eigenshift_types::{Address, B256, RegistryKind, U256, keccak256};
 use tokio::task::block_in_place;
 
@@ -58,6 +59,12 @@ pub enum MirrorError {
          true, and deploy it again"
     )]
     NoCertificates(Address),
+    /// A mirror of release 0.7 takes only finality certificates. One of an earlier release takes only the digest of that release.
+    #[error(
+        "the mirror and the contract {0} are from different releases of the library, so the mirror would accept no answer: compile \
+         both with the same release"
+    )]
+    OtherRelease(Address),
     /// Mirrors need an operator set, or an `operator-registry` with BN254 keys and only quorum 0.
     #[error(
         "a mirror cannot verify the certificates of this registry or its quorums: run a second AVS on the destination, with this chain \
@@ -88,6 +95,7 @@ impl MirrorError {
         match self {
             Self::Team(error) => error.code(),
             Self::NoCertificates(_) => "mirror-no-certificates",
+            Self::OtherRelease(_) => "mirror-other-release",
             Self::Unsupported => "mirror-unsupported-registry",
             Self::NoVerifier(_) | Self::OtherVerifier(_) => "mirror-verifier",
             Self::Constructor => "mirror-constructor",
@@ -150,6 +158,10 @@ pub async fn plan(team: &Team, request: &Request, delivery: &Delivery) -> Result
     let day_blocks = GRACE_MS / Network::of(chain_id).block_ms.unwrap_or(DEFAULT_BLOCK_MS);
     let grace_blocks = request.grace_blocks.unwrap_or(u32::try_from(day_blocks).unwrap_or(u32::MAX));
     let home = read_home(&snapshot, grace_blocks).await?;
+    // This error came with the finality certificates.
+    if request.artifact.abi.error("AnswersExpired").is_some() != (snapshot.binding().await? == Binding::Finality) {
+        return Err(MirrorError::OtherRelease(home.avs));
+    }
     let salt = keccak256((home.chainId, home.avs).abi_encode_params());
     let at = chain.head().await?.block.hash;
     let mut planner = Planner { chain, at, salt, steps: Vec::new() };

@@ -15,6 +15,7 @@ mod channels;
 mod cluster;
 mod commands;
 mod crates;
+mod defaults;
 mod demo;
 mod dev;
 mod documents;

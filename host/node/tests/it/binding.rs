@@ -146,17 +146,15 @@ async fn a_new_cluster_waits_for_finality_unless_its_contract_checks_the_hash() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_cluster_starts_whose_questions_would_expire_before_finality() {
-    let chain = |options: &mut EmbeddedOptions| {
-        options.chain_id = CHAIN_ID;
-        options.finality_depth = 200;
-    };
-    let mut cluster = prepare(Plan { chain, block: Duration::from_secs(1), ..Plan::of(1) }, OLD_SQUARES).await;
-    for _ in 0..210 {
-        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
-    }
+    let mut cluster = prepare(Plan { chain: |options| options.chain_id = CHAIN_ID, ..Plan::of(1) }, OLD_SQUARES).await;
+    // Two blocks follow the final one, and they take longer than the deadline.
+    let chain = cluster.embedded.clone().unwrap();
+    chain.set_block_interval(Duration::from_secs(3600)).unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    chain.mine_now().await.unwrap();
     cluster.operators[0].setup = Box::new(|setup| {
         setup.chooses_confirmations = true;
-        setup.deadline = Deadline::After(Duration::from_secs(180));
+        setup.deadline = Deadline::After(Duration::from_secs(1));
     });
     let Err(error) = cluster.try_run(0, plugin()).await else { panic!("the cluster has started") };
     assert!(matches!(error, NodeError::Settings(why) if why.contains("finality")), "{error}");

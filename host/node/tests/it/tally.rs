@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use alloy_sol_types::{SolEvent, SolValue};
+use alloy_sol_types::SolValue;
 use eigenshift_engine::AvsHandle;
 use eigenshift_engine::status::{MissCause, TallyStatus};
 use eigenshift_ledger::{Settings, State};
@@ -14,7 +14,6 @@ use eigenshift_testing::cluster::rounds::{deploy, publisher, wait_active};
 use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until, wait};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing::wait::Wait;
-use eigenshift_types::avs_base::Asked;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, Bundle, U256};
 
@@ -51,13 +50,9 @@ fn squares() -> Logic {
     Logic::plugin(shipped("squares-avs"), Grants::all())
 }
 
-/// The template's plugin, as if it had been built for another signature of the event `Asked`.
+/// A plugin that was built for another contract's event.
 fn with_wrong_filter() -> Bundle {
-    let plugin = shipped("squares-avs");
-    let mut component = plugin.component().to_vec();
-    let topic = component.windows(32).position(|bytes| bytes == Asked::SIGNATURE_HASH.as_slice());
-    component[topic.expect("the plugin's data has the topic")] ^= 1;
-    Bundle::new(component, plugin.manifest())
+    shipped("hello-world")
 }
 
 /// Asks for the square of 7, and returns the question's block.

@@ -89,8 +89,8 @@ async fn a_debt_of_requests_delays_responses_and_steps_but_no_submission() {
     let host = Host::new(HostOptions { slot_wait: Duration::from_millis(50), ..options() }, &Env::real()).unwrap();
     let limited = tenant(&host, |limits| limits.max_chain_reads_per_second = Some(1));
     let bundle = Bundle::new(
-        std::fs::read(components().join("squares-avs.wasm")).unwrap(),
-        std::fs::read_to_string(components().join("squares-avs.avs.toml")).unwrap(),
+        std::fs::read(components().join("onchain-squares.wasm")).unwrap(),
+        std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap(),
     );
     let plugin = host.load_for(&limited, bundle, &Grants::all()).await.unwrap();
     let step = plugin.admit_step().await.unwrap();

@@ -8,6 +8,7 @@
     reason = "tests stop at the first surprise"
 )]
 
+mod avs_base;
 mod domains;
 mod printable;
 mod text;

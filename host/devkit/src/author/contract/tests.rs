@@ -132,6 +132,7 @@ async fn the_base_accepts_the_operators_proof_and_a_swap_of_equal_types_is_found
     let mut question_hash = keccak256(&event.data);
     question_hash[28..].copy_from_slice(&schema[28..]);
     let digest = keccak256((31_337_u64, event.address, question_hash, keccak256(&response)).abi_encode());
+    let digest = keccak256((digest, event.block.hash).abi_encode());
     let proof = chain.proof(digest, &[0]);
     let request = |response: &Bytes, proof: &Bytes| {
         let question = Question::abi_decode(&event.data).unwrap();

@@ -426,6 +426,7 @@ impl Submission<'_> {
                     .ctx
                     .logic_of(&task.spec)
                     .map_or_else(|| revert::explain(&data), |logic| logic.explain_revert(&data));
+                let why = why + finality::advice(self.ctx, task).await.unwrap_or_default();
                 tracing::debug!(task = index, "the contract refuses the result: {why}");
                 // Report the revert only while the task is open. After that, a revert can also mean that the recorded transaction has
                 // already submitted the result.

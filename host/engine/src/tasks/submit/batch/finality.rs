@@ -10,9 +10,10 @@ use eigenshift_types::B256;
 use crate::context::AvsContext;
 use crate::tasks::errors::StepError;
 
-/// From this age on, an answer goes as final if it can. Without EIP-2935, the contract forgets a hash after 256 blocks, and that
+/// From this age on, an answer goes as final if it can. Without EIP-2935, the contract forgets a hash after [`HASH_BLOCKS`], and that
 /// must not happen while the transaction is pending.
-const LATE_BLOCKS: u64 = 128;
+const LATE_BLOCKS: u64 = HASH_BLOCKS / 2;
+const HASH_BLOCKS: u64 = 256;
 
 /// An answer whose block is final.
 pub(crate) struct Finality {
@@ -43,4 +44,16 @@ pub(crate) async fn due(ctx: &AvsContext, logic: &dyn Callbacks, task: &Task) ->
         digests.push(catch_panic(logic.unbound_digest(&asked, &certificate.payload)).await?);
     }
     Ok(Some(Finality { digests, is_required }))
+}
+
+/// Says why a contract may refuse a task's own certificates because of their age, if it may.
+#[eigenshift_env::boxed]
+pub(crate) async fn advice(ctx: &AvsContext, task: &Task) -> Option<&'static str> {
+    let age = ctx.chain.heads().borrow().block.number.saturating_sub(task.spec.reference_block.number);
+    let logic = ctx.logic_of(&task.spec).filter(|_| age >= HASH_BLOCKS)?;
+    let binding = catch_panic(logic.binding(&ctx.task(&task.spec))).await;
+    (binding == Ok(Binding::BlockHash)).then_some(
+        "; if the chain has forgotten the hash of the question's block, the answer waits until that block is final and \
+         the operators have signed so",
+    )
 }
