@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine_logic::base::Binding;
 use eigenshift_engine_logic::observed::plugin_task;
 use eigenshift_engine_logic::triggers::schedule_of;
 use eigenshift_engine_logic::{Callbacks, Schedule, catch_panic, is_slow};
@@ -26,6 +27,8 @@ use crate::refusal::Blocker;
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
 /// equivocates.
 const SIGNED_TARGET: &str = "eigenshift_engine::signed";
+
+const AWAITS_FINALITY: &str = "the contract logs its certificates for mirrors, so the question must be final first: set `confirmations = \"finalized\"`";
 
 /// Long enough for the workers of one log entry to start.
 const READ_LINGER: Duration = Duration::from_millis(1);
@@ -188,6 +191,13 @@ impl Attempt<'_> {
         let logic = authority.logic(candidate.spec.bundle_digest)?;
         authority.check_version(candidate.spec.bundle_digest, cluster)?;
         let (mut warrant, set) = self.check(&logic).await?;
+        // A certificate could not go on chain before, and would only hold the task's capacity.
+        let binding = catch_panic(logic.binding(&warrant.task)).await.map_err(call_failed)?;
+        if binding == Binding::Finality
+            && !binding.may_say_final(&*authority.own.chain, &warrant.task).await.map_err(NoResponse::later)?
+        {
+            return Err(NoResponse::later(AWAITS_FINALITY).into());
+        }
         if let Some(observer) = logic.observer() {
             let set = set.ok_or_else(|| NoResponse::never("the task's operator set was not checked"))?;
             warrant.observations =

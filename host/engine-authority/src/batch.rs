@@ -9,7 +9,7 @@
 use eigenshift_bls::Scheme;
 use eigenshift_chain::batch::Statement;
 use eigenshift_engine_logic::observed::plugin_task;
-use eigenshift_types::avs_base::{FINAL_BLOCK, bind};
+use eigenshift_types::avs_base::{Envelope, FINAL_BLOCK, bind};
 use eigenshift_types::{Address, B256, Bytes, Quorums, Service, TaskIndex, TaskSpec};
 use futures::future::join_all;
 
@@ -110,14 +110,13 @@ impl Authority {
         // Only an event ties the question to the task's block.
         candidate.question().task.event_block?;
         let spec = &candidate.spec;
-        let service = &self.own.service;
         let logic = self.logic(spec.bundle_digest).ok()?;
-        let task = plugin_task(service, spec, logic.as_ref());
+        let task = plugin_task(&self.own.service, spec, logic.as_ref());
         let binding = logic.binding(&task).await.ok()?;
-        let is_known = contract == service.service_manager || logic.other_contracts().contains(&contract);
+        let has_asked = Envelope::decode(&task.request)?.contract == contract;
         // The locked messages cover the hash, so the ledger cannot pass off another block as theirs.
         let messages = entry.digests.iter().map(|digest| bind(*digest, task.reference_block.hash));
-        (is_known && binding.may_say_final(&*self.own.chain, &task).await.ok()?).then(|| messages.collect())
+        (has_asked && binding.may_say_final(&*self.own.chain, &task).await.ok()?).then(|| messages.collect())
     }
 
     /// Returns the entries whose task is unknown, or that have a message which the signing guard does not hold for their task.

@@ -26,7 +26,7 @@ use eigenshift_testing::chain::safe::read;
 use eigenshift_testing::process::{Finished, Running, finish, free_port};
 use eigenshift_testing::wait::{STEP_TIMEOUT, Wait};
 use eigenshift_testing::{anvil_program, root};
-use eigenshift_types::avs_base::{Asked, Question, answerCall};
+use eigenshift_types::avs_base::{Asked, FINAL_BLOCK, Question, answerCall, bind};
 use eigenshift_types::{Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain};
 use serde_json::json;
 use tempfile::TempDir;
@@ -223,7 +223,7 @@ impl World {
         let selector = keccak256("digest((uint32,uint32,uint64,address,uint32,bytes),bytes)");
         let data = [selector[..4].to_vec(), (question.clone(), response()).abi_encode_params()].concat();
         let head = self.home.chain.head().await.unwrap().block.hash;
-        B256::from_slice(&self.home.chain.call(self.contract, data.into(), head).await.unwrap())
+        bind(B256::from_slice(&self.home.chain.call(self.contract, data.into(), head).await.unwrap()), FINAL_BLOCK)
     }
 
     /// Certifies a message with the operators of the block `at`.

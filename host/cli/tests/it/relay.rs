@@ -21,7 +21,7 @@ use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::setup::webhook_modules;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{root, targets};
-use eigenshift_types::avs_base::{Answered, Asked, Question, answerCall};
+use eigenshift_types::avs_base::{Answered, Asked, FINAL_BLOCK, Question, answerCall, bind};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
@@ -170,7 +170,8 @@ impl World {
         for question in questions {
             let selector = keccak256("digest((uint32,uint32,uint64,address,uint32,bytes),bytes)");
             let data = [&selector[..4], &(question.clone(), response()).abi_encode_params()[..]].concat();
-            digests.push(B256::from_slice(&chain.call(self.contract, data.into(), at).await.unwrap()));
+            let digest = B256::from_slice(&chain.call(self.contract, data.into(), at).await.unwrap());
+            digests.push(bind(digest, FINAL_BLOCK));
             let call = answerCall { question: question.clone(), response: response(), proof: Bytes::new() };
             calls.push(call.abi_encode().into());
         }

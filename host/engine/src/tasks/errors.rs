@@ -27,9 +27,7 @@ pub(crate) enum StepError {
     FutureBlock(BlockRef),
     #[error("the final block is not known")]
     UnknownFinalBlock,
-    #[error(
-        "the contract logs its certificates for mirrors, so the answer waits until block {0} is final: set `confirmations = \"finalized\"`"
-    )]
+    #[error("the contract logs its certificates for mirrors, and block {0} is not final here yet")]
     AwaitsFinality(BlockRef),
     #[error(transparent)]
     Plugin(#[from] CallError),

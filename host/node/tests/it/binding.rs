@@ -9,8 +9,9 @@ use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_node::local::setup;
 use eigenshift_node::{Deadline, Entrance, Logic, NodeError};
-use eigenshift_plugin::Grants;
+use eigenshift_plugin::{Grants, files};
 use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait};
+use eigenshift_testing::root;
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Outcome, U256};
 
@@ -21,6 +22,7 @@ const SQUARES: &str = include_str!("../../../../plugins/templates/squares/rust/c
 const OLD_SQUARES: &str = include_str!("Squares-0.6.json");
 /// It logs its certificates for mirrors.
 const LOGGED_SQUARES: &str = include_str!("../../../../testing/support/contracts/out/LoggedSquares.json");
+const SCORES: &str = include_str!("../../../../plugins/templates/scores/rust/contracts/out/Scores.json");
 
 /// Not a development chain.
 const CHAIN_ID: u64 = 999_999;
@@ -117,15 +119,33 @@ async fn questions_are_answered_after_the_chain_has_forgotten_their_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_bundle_of_release_0_6_answers_the_new_base() {
+    let mut cluster = prepare(Plan::of(1), SQUARES).await;
+    let owner = setup(&*cluster.chain, &cluster.env, &cluster.owner);
+    let arguments = (cluster.registry.address(), cluster.owner.address()).abi_encode();
+    cluster.service.service_manager = owner.deploy(SCORES, &arguments).await.unwrap();
+    let folder = root().join("testing/releases/0.6/plugins/shared-scores");
+    let stored = files::bundle(&folder.join("plugin.wasm"), &folder.join("avs.toml")).unwrap();
+    cluster.run(0, Logic::plugin(stored, Grants::all())).await;
+    // Its timer asks for the first step.
+    let (_, outcome) = cluster.ended(0).await;
+    assert!(matches!(outcome, Outcome::Finalized { .. }), "{outcome:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_for_mirrors_waits_until_its_question_is_final() {
     const DEPTH: u64 = 12;
     let chain = |options: &mut EmbeddedOptions| {
         options.chain_id = CHAIN_ID;
         options.finality_depth = DEPTH;
     };
-    let mut cluster = prepare(Plan { chain, ..Plan::of(1) }, LOGGED_SQUARES).await;
+    let mut cluster = prepare(Plan { chain, ..Plan::of(3) }, LOGGED_SQUARES).await;
     start(&mut cluster).await;
     let asked_in = ask(&cluster, 3).await;
+    wait(cluster.handle(0), "the certificate", |state| state.tasks.get(&0)?.certificates.first_key_value().map(drop))
+        .await;
+    assert!(cluster.chain.head().await.unwrap().block.number >= asked_in + DEPTH, "the operators have signed early");
     assert!(answered(&cluster, 0, 9).await > asked_in + DEPTH);
     cluster.end().await;
 }

@@ -52,7 +52,7 @@ fn squares() -> Logic {
 
 /// A plugin that was built for another contract's event.
 fn with_wrong_filter() -> Bundle {
-    shipped("hello-world")
+    Bundle::new(shipped("hello-world").component().clone(), shipped("squares-avs").manifest())
 }
 
 /// Asks for the square of 7, and returns the question's block.

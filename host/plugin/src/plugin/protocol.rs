@@ -11,7 +11,7 @@ use eigenshift_types::logic::{
 use eigenshift_types::{Address, BlockRef, Bytes, Service};
 use futures::FutureExt;
 
-use super::bounds::{MAX_FILTERS, address, check_limit, key, rejection_code, word};
+use super::bounds::{MAX_FILTERS, address, bad_output, check_limit, key, rejection_code, word};
 use super::convert::{
     decision, filter, from_certificate, from_service, from_task, from_trigger, plan, signables, source_error,
     submission_error, task_error,
@@ -81,7 +81,14 @@ impl Plugin {
         if self.hosted().is_some() {
             return Ok(hosted::event_filters(service, &self.listed_contracts(service).await?));
         }
-        self.own_filters(service).await?.into_iter().map(filter).collect()
+        let filters = self.own_filters(service).await?;
+        // The SDKs' plugins for the base have neither. Without the mark, they would answer nothing in silence.
+        if filters.is_empty() && self.base().is_some() && !self.has_task_submission() {
+            return Err(bad_output(
+                "no event filters: build the plugin with `eigenshift plugin build`, beside its contract.toml",
+            ));
+        }
+        filters.into_iter().map(filter).collect()
     }
 
     /// A hosted plugin's filters only name the contracts that it answers instead of the service manager.

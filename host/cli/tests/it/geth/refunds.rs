@@ -204,9 +204,10 @@ impl World {
         };
         let mut digests = Vec::new();
         for question in questions {
-            digests.push(
-                read(&self.setup(), avs, &digestCall { question: question.clone(), response: response.clone() }).await,
-            );
+            let digest =
+                read(&self.setup(), avs, &digestCall { question: question.clone(), response: response.clone() }).await;
+            let asked_in = self.testbed.chain.header_by_number(question.createdBlock.into()).await.unwrap().unwrap();
+            digests.push(eigenshift_types::avs_base::bind(digest, asked_in.block.hash));
         }
         if let [only] = questions {
             return TransactionRequest::call(avs, call(only, self.proof(digests[0], absent).await));

@@ -64,7 +64,8 @@ async fn replace(workspace: &Workspace, questions: &mut Questions, component: &s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Go: run `cargo xtask test go`"]
 async fn rust_and_go_sign_equal_digests_and_replace_each_other_while_each_question_is_answered_once() {
-    let go = eigenshift_build::go::build(&root().join("plugins/templates/squares/go")).unwrap();
+    let mut go = eigenshift_build::go::build(&root().join("plugins/templates/squares/go")).unwrap();
+    eigenshift_build::mark(&mut go, eigenshift_plugin::base::HOSTED_IMPORT).unwrap();
     let _alone = alone();
     let workspace = Workspace::new().await;
     write_files(&workspace, &go);

@@ -3,6 +3,7 @@
 use alloy_sol_types::{SolCall, SolEvent, SolValue};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{EthereumChain, TransactionRequest};
+use eigenshift_types::avs_base::bind;
 use eigenshift_types::{Address, Bytes, U256};
 use serde_json::json;
 
@@ -49,7 +50,7 @@ impl Paid {
         let abi::Asked { index, question } = asked.unwrap();
         let response = Bytes::from(U256::from(144).abi_encode());
         let call = abi::digestCall { question: question.clone(), response: response.clone() };
-        let digest = read(chain, self.0, &call).await;
+        let digest = bind(read(chain, self.0, &call).await, receipt.block.hash);
         let calldata =
             move |proof| abi::answerCall { question: question.clone(), response: response.clone(), proof }.abi_encode();
         let question =

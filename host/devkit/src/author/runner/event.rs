@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use eigenshift_plugin::ChainReader;
+use eigenshift_types::avs_base::{FINAL_BLOCK, bind};
 use eigenshift_types::logic::{
     CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
     TriggerPlan,
@@ -143,7 +144,12 @@ impl Runner<'_> {
         let certificates: Vec<SubmissionCertificate> = items.iter().map(certificate).collect();
         match self.call(plugin.submit(task, &certificates, false, block, chain)).await? {
             SubmissionDecision::Submit(transaction) => {
-                self.answer = Some(Answer::new(&transaction, items));
+                let mut answer = Answer::new(&transaction, items);
+                // It is simulated in the question's own block, whose hash an `AvsBase` cannot see yet.
+                if plugin.base().is_some() {
+                    answer.digests.extend(items.iter().map(|item| bind(item.digest, FINAL_BLOCK)));
+                }
+                self.answer = Some(answer);
                 self.check_transaction(task, &transaction)?;
                 let outcome = format!(
                     "to {} with {} wei and a proof of zeros: {}",

@@ -79,7 +79,8 @@ impl Responder {
                 own.is_some_and(|own| task.certificates.values().all(|known| known.signers.contains(own)))
             };
             match state.unsettled_task(task.id()).filter(has_signed) {
-                Some(task) if task.batch_size > 1 && task.certificates.len() >= task.spec.keys_expected as usize => {
+                // A batch or a finality certificate may still need this operator.
+                Some(task) if task.submits && task.certificates.len() >= task.spec.keys_expected as usize => {
                     Ok(task.certificates.values().map(|certificate| certificate.digest).collect())
                 }
                 _ => Err(Unsigned::Blocked(Blocker::LostGuard)),

@@ -55,8 +55,10 @@ fn demand(state: &State, key: &CallKey) -> Demand {
         Some(task) if key.index.is_none() => is_active || task.spec.bundle_digest == key.bundle,
         Some(task) if task.spec.bundle_digest != key.bundle || index != key.index => false,
         Some(task) if task.is_unsettled() => {
-            // A batch may need the signatures of other operators than those in the certificates.
-            let is_complete = task.certificates.len() >= task.spec.keys_expected as usize && task.batch_size <= 1;
+            // A batch may need the signatures of other operators than those in the certificates. So may the finality
+            // certificate of an answer that an earlier attempt has failed to submit.
+            let may_need_more = task.batch_size > 1 || (task.submits && task.created_at != task.first_created_at);
+            let is_complete = task.certificates.len() >= task.spec.keys_expected as usize && !may_need_more;
             return if is_complete { Demand::Unlikely } else { Demand::Needed };
         }
         Some(_) => waiting.is_some(),

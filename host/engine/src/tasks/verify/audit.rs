@@ -29,6 +29,7 @@ use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::standing::is_signed;
 use crate::tasks::sources::slots::{Slot, SlotClock, needs_no_plan, newest_slot, slot_at};
+use crate::tasks::submit::batch::finality;
 use crate::tasks::submit::submission::is_complete;
 
 /// Maximum number of tasks watched at a time.
@@ -256,6 +257,7 @@ impl Audit {
         match logic.submission() {
             Some(submission) => {
                 catch_panic(submission.is_answered(&self.ctx.task(&task.spec), head)).await == Ok(false)
+                    && !finality::is_awaited(&self.ctx, task).await
             }
             // If the AVS's developers send the transaction separately, the cluster's work ends with the certificates.
             None => !(task.submits && !task.certificates.is_empty() && is_complete(task)),

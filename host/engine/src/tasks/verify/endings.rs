@@ -23,6 +23,7 @@ use crate::tasks::create::replacement;
 use crate::tasks::create::standing::is_stalled;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
+use crate::tasks::submit::batch::finality;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
 use crate::tasks::submit::{is_disposable, is_outdated};
 use crate::tasks::validate::origin::OriginChecker;
@@ -180,6 +181,10 @@ impl EndingApprover {
             SubmissionDecision::NotYet => is_outdated && task.phase != Phase::Open && is_final,
             SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
                 Err(error) => !error.is_operator_policy(),
+                // The aggregator's finality certificate may succeed where this call reverts.
+                Ok(()) if finality::refusing_binding(ctx, task).await.is_some() => {
+                    is_outdated && self.has_wasted_transactions(task).await
+                }
                 Ok(()) if is_outdated => {
                     self.outbox.reverts(transaction).await || self.has_wasted_transactions(task).await
                 }

@@ -27,6 +27,7 @@ use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec};
 use parking_lot::Mutex;
 use tracing::Instrument;
@@ -319,7 +320,16 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) -> b
     let ctx = &audit.ctx;
     let spec = &task.spec;
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return false };
-    let problem = match certificate_fault(ctx, logic.as_ref(), &task.trigger, spec, certificate).await {
+    let mut backoff = ctx.timeouts.backoff();
+    let deadline = ctx.now() + ctx.timeouts.overdue;
+    let fault = loop {
+        match certificate_fault(ctx, logic.as_ref(), &task.trigger, spec, certificate).await {
+            // The digest for an `AvsBase` depends on a read of the contract.
+            Err(CallError::Unavailable(_)) if ctx.now() < deadline => ctx.env.clock.sleep(backoff.next_delay()).await,
+            fault => break fault,
+        }
+    };
+    let problem = match fault {
         Ok(Some(problem)) => problem,
         // Check this only for the first aggregator. Another aggregator would certify the same result again, so one complaint is enough.
         Ok(None)

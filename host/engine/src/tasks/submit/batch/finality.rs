@@ -46,14 +46,18 @@ pub(crate) async fn due(ctx: &AvsContext, logic: &dyn Callbacks, task: &Task) ->
     Ok(Some(Finality { digests, is_required }))
 }
 
-/// Says why a contract may refuse a task's own certificates because of their age, if it may.
+/// The contract's binding, if it may refuse a task's own certificates although they are valid.
 #[eigenshift_env::boxed]
-pub(crate) async fn advice(ctx: &AvsContext, task: &Task) -> Option<&'static str> {
+pub(crate) async fn refusing_binding(ctx: &AvsContext, task: &Task) -> Option<Binding> {
     let age = ctx.chain.heads().borrow().block.number.saturating_sub(task.spec.reference_block.number);
-    let logic = ctx.logic_of(&task.spec).filter(|_| age >= HASH_BLOCKS)?;
-    let binding = catch_panic(logic.binding(&ctx.task(&task.spec))).await;
-    (binding == Ok(Binding::BlockHash)).then_some(
-        "; if the chain has forgotten the hash of the question's block, the answer waits until that block is final and \
-         the operators have signed so",
-    )
+    let logic = ctx.logic_of(&task.spec)?;
+    let binding = catch_panic(logic.binding(&ctx.task(&task.spec))).await.ok()?;
+    (binding == Binding::Finality || (binding == Binding::BlockHash && age >= HASH_BLOCKS)).then_some(binding)
+}
+
+/// Whether an honest aggregator may be unable to submit a task's answer until its block is final.
+#[eigenshift_env::boxed]
+pub(crate) async fn is_awaited(ctx: &AvsContext, task: &Task) -> bool {
+    let Some(binding) = refusing_binding(ctx, task).await else { return false };
+    binding.may_say_final(&*ctx.chain, &ctx.task(&task.spec)).await != Ok(true)
 }
