@@ -60,7 +60,7 @@ struct Loaded {
     program: Program,
     /// Only says which interfaces exist: each call uses those of the code that is then in memory.
     exports: Exports,
-    /// The contracts that a hosted plugin has listed for a service.
+    /// The contracts that a hosted plugin has listed for a service, at the last call of [`Plugin::event_filters`].
     listed: Cache<Service, Vec<Address>, 1>,
 }
 

@@ -79,7 +79,7 @@ impl Plugin {
     #[eigenshift_env::boxed]
     pub async fn event_filters(&self, service: &Service) -> Result<Vec<EventFilter>, CallError> {
         if self.hosted().is_some() {
-            return Ok(hosted::event_filters(service, &self.listed_contracts(service).await?));
+            return Ok(hosted::event_filters(service, &self.list_contracts(service).await?));
         }
         let filters = self.own_filters(service).await?;
         // The SDKs' plugins for the base have neither. Without the mark, they would answer nothing in silence.
@@ -92,10 +92,7 @@ impl Plugin {
     }
 
     /// A hosted plugin's filters only name the contracts that it answers instead of the service manager.
-    async fn listed_contracts(&self, service: &Service) -> Result<Vec<Address>, CallError> {
-        if let Some(listed) = self.0.listed.get(service) {
-            return Ok(listed);
-        }
+    async fn list_contracts(&self, service: &Service) -> Result<Vec<Address>, CallError> {
         let filters = self.own_filters(service).await?;
         let listed =
             filters.iter().map(|filter| address("a contract", &filter.address)).collect::<Result<Vec<_>, _>>()?;
@@ -122,7 +119,11 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<TriggerPlan, CallError> {
         if let (Some(base), Trigger::Event(log)) = (self.hosted(), trigger) {
-            return hosted::plan(base, service, &self.listed_contracts(service).await?, log);
+            let listed = match self.0.listed.get(service) {
+                Some(listed) => listed,
+                None => self.list_contracts(service).await?,
+            };
+            return hosted::plan(base, service, &listed, log);
         }
         let argument = from_service(service);
         let at = from_block(&block);
