@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use alloy_sol_types::SolCall;
+use alloy_sol_types::{SolCall, SolEvent};
 use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_env::cache::Cache;
-use eigenshift_types::avs_base::{Envelope, avsSchemaOfCall, bind};
+use eigenshift_types::avs_base::{Asked, Envelope, avsSchemaOfCall, bind};
 use eigenshift_types::logic::{CallError, Task};
-use eigenshift_types::{Address, B256, BlockRef};
+use eigenshift_types::{Address, B256, BlockRef, EventLog};
 
 use crate::SCHEMA_MISMATCH;
 
@@ -71,6 +71,8 @@ enum Mismatch {
     Question,
     #[error("the plugin was built for the schema hash {plugin:#}, but the contract states {contract:#}")]
     Plugin { plugin: B256, contract: B256 },
+    #[error("the contract binds its answers to a block, which needs a plugin with the generated bindings")]
+    NoBindings,
 }
 
 /// `reply` is that of `avsSchemaOf`. A contract on an earlier base gives none, and so states no hash.
@@ -133,7 +135,22 @@ impl Contracts {
     /// The binding of the contract that has asked a task's question.
     pub async fn binding(&self, task: &Task) -> Result<Binding, CallError> {
         let Some(Envelope { contract, .. }) = Envelope::decode(&task.request) else { return Ok(Binding::Unbound) };
-        let block = self.newest(task.reference_block);
+        self.binding_of(contract, task.reference_block).await
+    }
+
+    /// For a plugin that computes its own digest: the contract would refuse it, and its lock would keep out the right one.
+    /// The question is retried, because another version can answer it.
+    pub async fn refuse_bound_question(&self, event: &EventLog) -> Result<(), CallError> {
+        if event.topics.first() != Some(&Asked::SIGNATURE_HASH)
+            || self.binding_of(event.address, event.block).await? == Binding::Unbound
+        {
+            return Ok(());
+        }
+        Err(CallError::Guest(format!("{SCHEMA_MISMATCH}: {}", Mismatch::NoBindings)))
+    }
+
+    async fn binding_of(&self, contract: Address, asked_in: BlockRef) -> Result<Binding, CallError> {
+        let block = self.newest(asked_in);
         match self.bindings.get(&contract) {
             Some((binding, read_at)) if binding != Binding::Unbound || read_at == block => Ok(binding),
             // Concurrent reads with the same index share a request.

@@ -435,7 +435,13 @@ impl TaskSource for WasmCallbacks {
     }
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
-        let key = if let Trigger::Event(log) = trigger { self.memo_key(&(block, log)) } else { None };
+        let mut key = None;
+        if let Trigger::Event(log) = trigger {
+            if self.plugin.base().is_none() {
+                self.contracts.refuse_bound_question(log).await?;
+            }
+            key = self.memo_key(&(block, log));
+        }
         let call = self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader));
         let plan = self.plans.get_or_call(key, is_small_task, call).await;
         // Other types are the likeliest reason why a request cannot be decoded.

@@ -56,7 +56,7 @@ pub struct AvsSetup {
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
     /// If true, a cluster that this node bootstraps starts before its start block, at the oldest question that
-    /// `is-answered` reports as open. That needs a contract that assigns the task indexes, and is no `AvsBase`.
+    /// `is-answered` reports as open. That needs a contract that assigns the task indexes.
     pub takes_open_questions: bool,
     /// If true, a cluster that this node bootstraps chooses its `confirmations`: it waits for finality if the logic answers events of a
     /// contract that does not check the block's hash, or that has mirrors.

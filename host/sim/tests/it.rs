@@ -1012,7 +1012,6 @@ fn an_answer_that_is_more_than_256_blocks_late_still_arrives() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test scenarios`"]
-fn long_an_answer_whose_block_is_forgotten_but_not_final_arrives_after_finality() {
+fn an_answer_whose_block_is_forgotten_but_not_final_arrives_after_finality() {
     passes("answer-awaits-finality");
 }

@@ -33,8 +33,7 @@ pub struct LaunchFile {
     pub registry_kind: RegistryKind,
     #[serde(with = "text")]
     pub publishers: Vec<Address>,
-    #[serde(default = "one")]
-    pub publisher_threshold: u32,
+    publisher_threshold: Option<u32>,
     #[serde(default, with = "text")]
     pub channel: Option<Source>,
     #[serde(default = "yes")]
@@ -128,10 +127,6 @@ pub struct Operator {
     pub stake: Option<u64>,
 }
 
-const fn one() -> u32 {
-    1
-}
-
 const fn yes() -> bool {
     true
 }
@@ -199,6 +194,12 @@ impl LaunchFile {
             return Err(TeamError::UnequalShares);
         }
         Ok(file)
+    }
+
+    /// How many publishers must sign a release: a majority, unless the file says otherwise.
+    #[must_use]
+    pub fn publisher_threshold(&self) -> u32 {
+        self.publisher_threshold.unwrap_or_else(|| u32::try_from(self.publishers.len() / 2 + 1).unwrap_or(u32::MAX))
     }
 
     /// Returns the id of the chain where operators register.

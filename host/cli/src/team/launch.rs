@@ -86,7 +86,7 @@ async fn run_to_release(args: &LaunchArgs, team: &Team, delivery: &Delivery) -> 
         && stage(team, &service)? == Stage::Unreleased
     {
         let channel = registry_channel(file)?;
-        let publishers = Publishers::new(&file.publishers, file.publisher_threshold);
+        let publishers = Publishers::new(&file.publishers, file.publisher_threshold());
         first = Some(FirstRelease::show(&team.path, service, publishers).await?);
         say(&format!("channel          {channel}"));
     }
@@ -184,7 +184,7 @@ async fn publish(
     let client = |source: &Source| Client::for_command(&team.env, source, args.credentials.clone());
     let pulled = client(source)?.pull(source).await?;
     let release = &pulled.release;
-    block_in_place(|| release.verify_threshold(&launched.service, &file.publishers, file.publisher_threshold))?;
+    block_in_place(|| release.verify_threshold(&launched.service, &file.publishers, file.publisher_threshold()))?;
     if release.publication.sequence != 0 {
         logs::warn("the release's sequence is not 0: any member can keep it, and bring this version back later");
     }
@@ -213,7 +213,7 @@ pub(super) fn endpoints(file: &LaunchFile) -> &'static str {
 }
 
 fn print_release_commands(team: &Team, Service { avs, chain_id, service_manager }: &Service) {
-    let threshold = team.file.publisher_threshold;
+    let threshold = team.file.publisher_threshold();
     let signing = if threshold > 1 { "--unsigned" } else { "--publisher-key FILE" };
     say("The contracts are ready. In the plugin's folder, release its first version:");
     say(&format!(

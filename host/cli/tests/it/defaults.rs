@@ -10,7 +10,7 @@ use crate::operators::write;
 use crate::program::PROGRAM;
 
 /// Checks that concern the keys and accounts that the files name, the missing descriptor, and the machine.
-const UNRELATED: [&str; 5] = ["owner:", "timelock:", "publishers:", "members:", "disk:"];
+const UNRELATED: [&str; 4] = ["owner:", "timelock:", "members:", "disk:"];
 
 fn warnings(output: &str) -> Vec<&str> {
     let is_warning = |line: &&str| line.to_lowercase().split_whitespace().any(|word| word.starts_with("warn"));
@@ -38,7 +38,7 @@ async fn a_launch_file_and_a_configuration_with_only_their_required_keys_get_no_
 
     let artifact = root().join("plugins/templates/paid/contracts/out/Squares.json");
     let launch = format!(
-        "id = 'a'\nchain-id = 1\nowner = '{owner}'\nregistry-kind = 'operator-registry'\npublishers = ['{owner}']\n\
+        "id = 'a'\nchain-id = 1\nowner = '{owner}'\nregistry-kind = 'operator-registry'\npublishers = ['{owner}', '{operator}']\n\
          contract = {{ artifact = {artifact:?}, arguments = ['$checker', '$owner'] }}\n\
          operators = [{{ address = '{operator}', sender = '{operator}', stake = 1 }}]\n"
     );
@@ -46,6 +46,7 @@ async fn a_launch_file_and_a_configuration_with_only_their_required_keys_get_no_
     run(&node, &format!("team launch launch.toml --key owner.key --rpc {rpc}")).success();
     let status = run(&node, &format!("team status launch.toml --rpc {rpc}"));
     assert!(status.out.contains("confirmations: operators wait for 2 more blocks"), "{status:#?}");
+    assert!(status.out.contains("a release needs 2 of 2 publishers"), "{status:#?}");
 
     let lock: toml::Table = node.read("launch.lock").parse().unwrap();
     let [component, manifest] = ["wasm", "avs.toml"].map(|end| components().join(format!("squares-avs.{end}")));

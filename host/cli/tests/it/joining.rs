@@ -10,8 +10,10 @@ use eigenshift_chain::{Chain, TransactionRequest, Wallet, registry};
 use eigenshift_node::local::{deploy_registry, setup};
 use eigenshift_release::Release;
 use eigenshift_testing::docs::output::assert_shown;
+use eigenshift_testing::nodes::{Anvil, Testbed};
 use eigenshift_testing::process::{Finished, Running, finish, free_port, share_compiled};
 use eigenshift_testing::registry::Server;
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, B256, Bundle, Service, Stake, U256, sha256};
@@ -45,7 +47,10 @@ struct Team {
 
 impl Team {
     async fn new() -> Self {
-        let testbed = AvsTestbed::new("squares").await;
+        Self::on(AvsTestbed::new("squares").await).await
+    }
+
+    async fn on(testbed: AvsTestbed) -> Self {
         let operator = Wallet::from_bytes(&[2; 32]).unwrap();
         testbed.chain_node.fund(&operator.address().to_string(), 1000);
         let by_owner = setup(&testbed.chain, &testbed.env, &testbed.owner);
@@ -61,7 +66,10 @@ impl Team {
     fn publish(&self, signer: &Wallet, service: Service, imports: &str) -> String {
         let component = fs::read(components().join("incredible-squaring.wasm")).unwrap();
         let manifest = fs::read_to_string(components().join("incredible-squaring.avs.toml")).unwrap();
-        let bundle = Bundle::new(component, manifest.replace("imports = [\"log\"]", imports));
+        self.serve(signer, service, Bundle::new(component, manifest.replace("imports = [\"log\"]", imports)))
+    }
+
+    fn serve(&self, signer: &Wallet, service: Service, bundle: Bundle) -> String {
         let file = Release::sign(bundle, service, 0, None, |hash| signer.sign_hash(hash)).unwrap().encode();
         let digest = hex::encode(sha256(&file));
         let path = format!("/{digest}.wasm");
@@ -193,6 +201,21 @@ async fn bad_input_is_refused_before_any_write() {
     write(&machine.folder, "node.toml", other_service);
     machine.refuses(&good.replace("\"squares\"", "\"price-oracle\""), &accept, "join-id-in-use");
     assert_eq!(machine.read("node.toml"), other_service);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plugin_that_reads_a_questions_block_needs_an_archive_endpoint() {
+    let testbed = Testbed::start_with(Anvil::FAST_FINALITY, &["--prune-history", "16"]).await;
+    let team = Team::on(AvsTestbed::of(testbed, "squares")).await;
+    team.testbed.chain.raw_request("anvil_mine", serde_json::json!([600, 12])).await.unwrap();
+    let machine = team.machine("operator");
+    // This component reads the chain. Its own manifest has shared state, which reads only logs.
+    let bundle = Bundle::new(shipped("points").component().to_vec(), shipped("squares-avs").manifest().to_owned());
+    let descriptor = team.descriptor(&team.serve(&publisher(), team.service(), bundle));
+    let flags = [&LOOPBACK[..], &["--bootstrap", "--check"]].concat();
+    machine.refuses(&descriptor, &flags, "join-pruned-state");
+    let accepted = machine.join(&descriptor, &[&flags[..], &["--no-archive"]].concat());
+    assert!(accepted.code == Some(0) && format!("{accepted:?}").contains("prunes"), "{accepted:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -76,7 +76,10 @@ impl AvsTestbed {
     }
 
     pub async fn on(client: &'static dyn Client, id: &'static str) -> Self {
-        let testbed = Testbed::start(client).await;
+        Self::of(Testbed::start(client).await, id)
+    }
+
+    pub fn of(testbed: Testbed, id: &'static str) -> Self {
         let owner = Wallet::from_bytes(&[1; 32]).unwrap();
         testbed.chain_node.fund(&owner.address().to_string(), 1000);
         Self { id, owner, http: HttpClient::new(&testbed.env), testbed }

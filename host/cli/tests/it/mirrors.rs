@@ -157,14 +157,14 @@ impl World {
         std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
     }
 
-    fn team_mirror(&self, contract: &str, flags: &[&str]) -> Finished {
+    fn team_mirror(&self, artifact: &str, flags: &[&str]) -> Finished {
         let mut command = eigenshift(self.folder.path(), ["team", "mirror", "launch.toml", "--key", "owner.key"]);
         command.args(["--rpc", self.home.node.url(), "--to", self.away.node.url()]);
-        finish(command.arg("--artifact").arg(artifact(contract)).args(flags), STEP_TIMEOUT)
+        finish(command.arg("--artifact").arg(artifact).args(flags), STEP_TIMEOUT)
     }
 
     fn deploy_mirror(&self, flags: &[&str]) -> Address {
-        let said = self.team_mirror("CountingMirror", flags).success();
+        let said = self.team_mirror(&artifact("CountingMirror"), flags).success();
         said.lines().find_map(|line| line.strip_prefix("mirror  ")).unwrap().parse().unwrap()
     }
 
@@ -337,7 +337,7 @@ async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_anot
         ("LoggedSquares", vec!["--verifier", address.as_str()], "mirror-constructor"),
         ("CountingMirror", vec!["--verifier", address.as_str()], "not-confirmed"),
     ] {
-        let refused = world.team_mirror(contract, &flags);
+        let refused = world.team_mirror(&artifact(contract), &flags);
         assert!(refused.code == Some(1) && refused.err.contains(code), "{refused:?}");
     }
     let flags = ["--verifier", address.as_str(), "--grace-blocks", "1", "--yes"];
@@ -391,10 +391,15 @@ async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_anot
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_registrys_copy_gets_a_snapshot_only_after_a_change_and_the_relay_waits_for_it() {
     let plain = World::launch(Side::start(31_337).await, "PaidSquares", None).await;
-    assert!(plain.team_mirror("CountingMirror", &["--yes"]).refused().contains("mirror-no-certificates"));
+    assert!(plain.team_mirror(&artifact("CountingMirror"), &["--yes"]).refused().contains("mirror-no-certificates"));
     drop(plain);
 
     let world = World::launch(Side::start(31_337).await, "LoggedSquares", None).await;
+    // A mirror of release 0.6 lacks this error.
+    let former = std::fs::read_to_string(artifact("CountingMirror")).unwrap().replace("AnswersExpired", "Other");
+    std::fs::write(world.folder.path().join("Former.json"), former).unwrap();
+    let other = world.team_mirror("Former.json", &["--yes"]).refused();
+    assert!(other.contains("mirror-other-release"), "{other}");
     // It precedes the first snapshot.
     let early = world.single().await;
     let mirror = world.deploy_mirror(&["--yes"]);

@@ -1,16 +1,18 @@
 //! Refuses a request that repeats an idempotency key with another payload.
 //!
 //! The ledger keeps a key without its payload, and every release must derive the same key, or a retry would create a
-//! second task. So the member that received the request compares the payload itself: with its own memory, with the
+//! second task. So the member that received the request compares the payload itself: with its own records, with the
 //! key's open plan, or with the request of the key's task. A key with none of these passes.
 
 use std::time::Duration;
 
 use eigenshift_engine_logic::catch_panic;
 use eigenshift_env::cache::Cache;
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
-use eigenshift_types::{B256, Bytes, TaskIndex, TaskSpec, keccak256};
+use eigenshift_types::{B256, Bytes, TaskIndex, TaskSpec, frame, keccak256};
+use tokio::sync::Mutex;
 
 use super::AvsHandle;
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -21,10 +23,46 @@ pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A key takes at most 128 bytes, so the memory stays near 1 MiB.
 const MAX_REMEMBERED_PAYLOADS: usize = 4096;
+/// Each one rewrites the file, which then has 140 KiB.
+const MAX_STORED_PAYLOADS: usize = 1024;
 
-/// The payload's hash for each recent key of this member's clients. The index is that of the key's task, and none if a
-/// transaction creates the task. It tells a key from a later use of the same one.
-pub(super) type Payloads = Cache<(TriggerId, Option<TaskIndex>), B256, MAX_REMEMBERED_PAYLOADS>;
+/// The payload's hash for each recent key of this member's clients.
+pub(super) struct Payloads {
+    /// The index of the key's task tells a key from a later use of the same one.
+    of_tasks: Cache<(TriggerId, TaskIndex), B256, MAX_REMEMBERED_PAYLOADS>,
+    /// The keys whose task a transaction creates, by their hashes. Once the plan has closed, nothing else has their payloads.
+    of_plans: Mutex<JsonFile>,
+}
+
+impl Payloads {
+    pub(super) fn new(file: JsonFile) -> Self {
+        Self { of_tasks: Cache::default(), of_plans: Mutex::new(file) }
+    }
+
+    async fn of_plan(&self, id: &TriggerId) -> Option<B256> {
+        let stored: Vec<(B256, B256)> = self.of_plans.lock().await.read().await?;
+        let key = keccak256(frame::canonical(id));
+        stored.into_iter().find_map(|(known, hash)| (known == key).then_some(hash))
+    }
+
+    /// `index` is none if a transaction creates the task.
+    async fn remember(&self, id: TriggerId, index: Option<TaskIndex>, hash: B256) {
+        if let Some(index) = index {
+            return self.of_tasks.put((id, index), hash);
+        }
+        let key = keccak256(frame::canonical(&id));
+        let file = self.of_plans.lock().await;
+        let mut stored: Vec<(B256, B256)> = file.read().await.unwrap_or_default();
+        if !stored.contains(&(key, hash)) {
+            stored.retain(|(known, _)| *known != key);
+            stored.insert(0, (key, hash));
+            stored.truncate(MAX_STORED_PAYLOADS);
+            if let Err(error) = file.write(&stored).await {
+                tracing::warn!("a request's key could be reused with another payload: {error}");
+            }
+        }
+    }
+}
 
 /// What the ledger has of the first request with a key.
 enum FirstUse {
@@ -59,7 +97,7 @@ impl AvsHandle {
             Triggered::Ignored { .. } => return Ok(()),
             Triggered::Used => return self.check_repeat(id, payload).await,
         };
-        self.payloads.put((id, index), hash);
+        self.payloads.remember(id, index, hash).await;
         Ok(())
     }
 
@@ -70,13 +108,13 @@ impl AvsHandle {
         let (index, is_same) = match first {
             FirstUse::Plan(trigger) => (None, matches!(trigger, Trigger::Request(known) if known == payload)),
             FirstUse::Task(spec) => {
-                let is_same = match self.payloads.get(&(id.clone(), Some(spec.index))) {
+                let is_same = match self.payloads.of_tasks.get(&(id.clone(), spec.index)) {
                     Some(known) => known == hash,
                     None => self.follows_from(&spec, payload).await?,
                 };
                 (Some(spec.index), is_same)
             }
-            FirstUse::KeyOnly => match self.payloads.get(&(id.clone(), None)) {
+            FirstUse::KeyOnly => match self.payloads.of_plan(&id).await {
                 Some(known) => (None, known == hash),
                 None => return Ok(()),
             },
@@ -87,7 +125,7 @@ impl AvsHandle {
                  the first payload",
             ));
         }
-        self.payloads.put((id, index), hash);
+        self.payloads.remember(id, index, hash).await;
         Ok(())
     }
 

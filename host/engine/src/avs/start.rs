@@ -89,7 +89,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         channel: Arc::default(),
         shared_map: Arc::new(MapKeeper::new(ctx.clone())),
         rotations: Arc::default(),
-        payloads: Arc::default(),
+        payloads: Arc::new(super::repeats::Payloads::new(options.file(env, "payloads.json"))),
         span: Span::current(),
         health,
         ctx,

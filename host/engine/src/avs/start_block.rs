@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use eigenshift_chain::calls::try_call;
+use alloy_sol_types::SolEvent;
 use eigenshift_chain::pages::{Direction, Pager};
 use eigenshift_chain::source::search::header;
 use eigenshift_chain::{Chain, Error, LogQuery};
+use eigenshift_engine_logic::triggers::feeds;
 use eigenshift_engine_logic::{Callbacks, catch_panic};
 use eigenshift_engine_reads::confirmed::final_number;
+use eigenshift_engine_reads::event_log::MergedPager;
+use eigenshift_engine_reads::feed::Feed;
 use eigenshift_env::Env;
 use eigenshift_types::Service;
-use eigenshift_types::avs_base::maxCallbackGasCall;
-use eigenshift_types::logic::{CallError, NewTask, Task, Trigger, TriggerPlan};
+use eigenshift_types::avs_base::Asked;
+use eigenshift_types::logic::{CallError, EventFilter, NewTask, Task, Trigger, TriggerPlan};
+use eigenshift_types::question::Position;
 
 use super::succession::first_without_repeated_slot;
 
@@ -30,9 +34,9 @@ enum SearchError {
     Plugin(#[from] CallError),
 }
 
-/// Lowers `start` to the oldest open question within the deadline, for a service manager that is no `AvsBase`. The
+/// Lowers `start` to the oldest open question within the deadline, unless all come from an `AvsBase` as service manager. The
 /// search ends at an event whose work the cluster could repeat: `is-answered` finds an earlier answer only if the
-/// contract has assigned the task's index.
+/// contract has assigned the question's index.
 #[eigenshift_env::boxed]
 pub async fn with_open_questions(
     env: &Env,
@@ -68,9 +72,10 @@ async fn lower_to_open_questions(
     }
     let head = chain.head().await?;
     let first = first_without_repeated_slot(&source.schedules(), last, *start);
-    // An `AvsBase` states each question's own deadline, so the caller has searched it with that knowledge.
-    if first > last || try_call(chain, service.service_manager, maxCallbackGasCall {}, head.block.hash).await?.is_some()
-    {
+    // The caller has searched these with each question's own deadline, and without a call for each.
+    let is_own_question =
+        |filter: &EventFilter| filter.address == service.service_manager && filter.topics0 == [Asked::SIGNATURE_HASH];
+    if first > last || filters.iter().all(is_own_question) {
         return Ok(());
     }
     let overdue_until = head.timestamp.saturating_sub(deadline_ms / 1000);
@@ -90,7 +95,11 @@ async fn lower_to_open_questions(
             }
             let trigger = Trigger::Event(event);
             match catch_panic(source.on_trigger(block, &trigger)).await {
-                Ok(TriggerPlan::Create(NewTask { index: Some(index), request, .. })) => {
+                // The request of an `AvsBase` has the contract's index.
+                Ok(TriggerPlan::Create(NewTask { index, request, .. }))
+                    if index.is_some() || logic.schema_hash().is_some() =>
+                {
+                    let index = index.unwrap_or_default();
                     let service = service.clone();
                     let task = Task { index, request, service, reference_block: block, reference_time: time };
                     has_open_question |= !catch_panic(submission.is_answered(&task, head.block)).await?;
@@ -112,7 +121,7 @@ async fn lower_to_open_questions(
     Ok(())
 }
 
-/// The start block also decides where the events of source chains start.
+/// The start block also decides where the events of source chains start, and no contract numbers those.
 fn has_source_events(logic: &dyn Callbacks) -> bool {
     let Some(source) = logic.source() else { return false };
     logic.source_chains().iter().any(|chain| !source.chain_event_filters(chain.id()).is_empty())
@@ -129,11 +138,8 @@ pub async fn with_reorg_margin(chain: &dyn Chain, logic: &dyn Callbacks, start: 
 
 async fn first_quiet_block(chain: &dyn Chain, logic: &dyn Callbacks, start: u64) -> Result<u64, SearchError> {
     let Some(source) = logic.source() else { return Ok(start) };
-    if has_source_events(logic) {
-        return Ok(start);
-    }
-    let filters = catch_panic(source.event_filters()).await?;
-    let Some(last) = start.checked_sub(1).filter(|_| !filters.is_empty()) else { return Ok(start) };
+    let feeds = feeds(logic).await?;
+    let Some(last) = start.checked_sub(1).filter(|_| !feeds.iter().all(Feed::is_empty)) else { return Ok(start) };
     if last > chain.head().await?.block.number {
         return Ok(start);
     }
@@ -143,6 +149,9 @@ async fn first_quiet_block(chain: &dyn Chain, logic: &dyn Callbacks, start: u64)
     if first > last {
         return Ok(start);
     }
-    let events = chain.read_logs(&LogQuery::new(filters, first, last)).await?;
-    Ok(events.iter().map(|event| event.block.number + 1).fold(first, u64::max))
+    let page = MergedPager::default().read(chain, &feeds, Position::start_of(first), last, false).await?;
+    if page.last_block < last {
+        return Ok(start);
+    }
+    Ok(page.events.iter().map(|event| event.id.position.block + 1).fold(first, u64::max))
 }

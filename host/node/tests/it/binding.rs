@@ -1,20 +1,25 @@
 //! The host answers an `AvsBase` for the template's plugin, and binds each answer to its block as the contract demands.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolValue;
-use eigenshift_chain::TransactionRequest;
 use eigenshift_chain::embedded::EmbeddedOptions;
-use eigenshift_ledger::Settings;
+use eigenshift_chain::{LogFilter, TransactionRequest};
+use eigenshift_engine::Callbacks;
+use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::{Phase, Settings};
 use eigenshift_node::local::setup;
 use eigenshift_node::{Deadline, Entrance, Logic, NodeError};
-use eigenshift_plugin::{Grants, files};
-use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait};
+use eigenshift_plugin::{Grants, Host, HostOptions, files};
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until, wait};
 use eigenshift_testing::root;
 use eigenshift_testing::sandbox::shipped;
+use eigenshift_types::logic::Trigger;
 use eigenshift_types::{Outcome, U256};
 
+use crate::events::mine;
 use crate::fees::calldata;
 
 const SQUARES: &str = include_str!("../../../../plugins/templates/squares/rust/contracts/out/Squares.json");
@@ -51,6 +56,15 @@ async fn start(cluster: &mut Cluster) {
         cluster.run(number, plugin()).await;
     }
     cluster.wait_voters(cluster.operators.len()).await;
+}
+
+async fn start_at(cluster: &mut Cluster, start_block: u64) {
+    cluster.operators[0].setup = Box::new(move |setup| {
+        if let Entrance::Found { start_block: first, .. } = &mut setup.options.entrance {
+            *first = start_block;
+        }
+    });
+    start(cluster).await;
 }
 
 /// Returns the question's block.
@@ -106,16 +120,48 @@ async fn questions_are_answered_after_the_chain_has_forgotten_their_blocks() {
     for _ in 0..300 {
         chain.mine_now().await.unwrap();
     }
-    cluster.operators[0].setup = Box::new(move |setup| {
-        if let Entrance::Found { start_block: first, .. } = &mut setup.options.entrance {
-            *first = start_block;
-        }
-    });
-    start(&mut cluster).await;
+    start_at(&mut cluster, start_block).await;
     for (index, square) in [(0, 4), (1, 9), (2, 16)] {
         assert!(answered(&cluster, index, square).await > start_block + 256);
     }
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_transaction_is_sent_whose_hash_could_expire_while_it_is_pending() {
+    const DEPTH: u64 = 300;
+    let plan =
+        Plan { chain: |options| options.finality_depth = DEPTH, block: Duration::from_secs(3600), ..Plan::of(1) };
+    let mut cluster = prepare(plan, SQUARES).await;
+    let asked_in = ask(&cluster, 3).await;
+    mine(&cluster, 240).await;
+    start_at(&mut cluster, asked_in).await;
+    let failures = || cluster.handle(0).counters().get("submission", "will-retry");
+    until("the aggregator waits", || failures() > 0).await;
+    assert!(cluster.handle(0).read(|state| state.tasks[&0].intents.is_empty()));
+    mine(&cluster, DEPTH - 240).await;
+    cluster.embedded.as_ref().unwrap().set_block_interval(Duration::from_millis(20)).unwrap();
+    wait(cluster.handle(0), "the answer", |state| matches!(state.tasks[&0].phase, Phase::Closed(_)).then_some(()))
+        .await;
+    mine(&cluster, DEPTH).await;
+    assert!(answered(&cluster, 0, 9).await > asked_in + DEPTH);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plugin_with_its_own_digest_gets_no_question_of_a_contract_that_binds() {
+    for (contract, is_refused) in [(SQUARES, true), (OLD_SQUARES, false)] {
+        let cluster = prepare(Plan::of(1), contract).await;
+        let block = ask(&cluster, 3).await;
+        let filter =
+            LogFilter { address: cluster.service.service_manager, topics0: Vec::new(), from: block, to: block };
+        let asked = cluster.chain.logs(&filter).await.unwrap().remove(0);
+        let host = Host::new(HostOptions::default(), &cluster.env).unwrap();
+        let plugin = host.load(shipped("task-manager"), &Grants::all()).await.unwrap();
+        let logic = WasmCallbacks::new(plugin, cluster.service.clone(), Arc::clone(&cluster.chain) as _);
+        let plan = logic.source().unwrap().on_trigger(asked.block, &Trigger::Event(asked)).await;
+        assert_eq!(format!("{plan:?}").contains("generated bindings"), is_refused, "{plan:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -183,7 +183,7 @@ async fn repeat(cluster: &Cluster, key: &str, payload: &'static [u8]) -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_key_is_compared_with_its_plan_or_with_what_the_logic_derives() {
-    let alone = start(Plan::of(1)).await;
+    let mut alone = start(Plan::of(1)).await;
     let cluster = &alone.cluster;
     let reused = Err("idempotency-key-reused".to_owned());
     alone.probe.on_triggers(|trigger| {
@@ -202,5 +202,13 @@ async fn a_repeated_key_is_compared_with_its_plan_or_with_what_the_logic_derives
     request(cluster).await;
     assert_eq!(repeat(cluster, "planned", b"other").await, reused);
     assert_eq!(repeat(cluster, "planned", b"").await, Ok(()));
+
+    // Then the ledger has only the key.
+    cluster.operators[0].sight.refuse(None);
+    all_ended(cluster).await;
+    alone.cluster.stop(0).await;
+    let alone = alone.start().await;
+    assert_eq!(repeat(&alone.cluster, "planned", b"other").await, reused);
+    assert_eq!(repeat(&alone.cluster, "planned", b"").await, Ok(()));
     alone.cluster.end().await;
 }

@@ -92,7 +92,7 @@ fn check_publishing(problems: &mut Problems<'_>, file: &LaunchFile) {
     let count = file.publishers.len();
     problems.add_if(!(1..=MAX_PUBLISHERS).contains(&count), "publishers", "give 1 to 64 accounts");
     problems.addresses("publishers", file.publishers.iter().copied());
-    let is_reachable = usize::try_from(file.publisher_threshold).is_ok_and(|k| (1..=count.max(1)).contains(&k));
+    let is_reachable = usize::try_from(file.publisher_threshold()).is_ok_and(|k| (1..=count.max(1)).contains(&k));
     problems.add_if(!is_reachable, "publisher-threshold", "write a number from 1 to the number of publishers");
     problems.add_if(
         file.channel.as_ref().is_some_and(|channel| channel.is_file() || channel.is_pinned()),

@@ -67,7 +67,7 @@ impl Launched {
 
     fn descriptor(&self, file: &LaunchFile, plugin: &Source) -> String {
         let eigenlayer = file.eigenlayer.as_ref();
-        let threshold = (file.publisher_threshold > 1).then_some(file.publisher_threshold);
+        let threshold = (file.publisher_threshold() > 1).then_some(file.publisher_threshold());
         let coordinator = eigenlayer
             .and_then(|eigenlayer| eigenlayer.rewards_coordinator)
             .filter(|coordinator| Some(*coordinator) != rewards_coordinator(file.source_chain_id()));

@@ -96,7 +96,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
         operators,
         events_only: file.events_only,
-        publishers: Publishers { accounts: accounts(&file.publishers), threshold: file.publisher_threshold },
+        publishers: Publishers { accounts: accounts(&file.publishers), threshold: file.publisher_threshold() },
         descriptor: DescriptorFacts {
             path: path.display().to_string(),
             error: descriptor.as_ref().err().map(|error| printable(&error.to_string())),
@@ -265,7 +265,7 @@ fn differences(snapshot: &Snapshot<'_>, descriptor: &Descriptor) -> Vec<&'static
         ("eigenlayer-avs", set.is_none_or(|set| set.avs == avs)),
         ("events-only", descriptor.events_only == file.events_only),
         ("publishers", accounts(&descriptor.publishers) == accounts(&file.publishers)),
-        ("publisher-threshold", descriptor.publisher_threshold == file.publisher_threshold),
+        ("publisher-threshold", descriptor.publisher_threshold == file.publisher_threshold()),
         ("channel", file.channel.is_none() || descriptor.channel == file.channel),
     ];
     agreements.into_iter().filter(|(_, agrees)| !agrees).map(|(key, _)| key).collect()

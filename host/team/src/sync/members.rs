@@ -68,7 +68,7 @@ pub(super) async fn read(
     replies.retain(|status| status.cluster_id == id);
     let differs = |status: &AvsStatus| {
         let publishers = status.publishers();
-        publishers.threshold != team.file.publisher_threshold
+        publishers.threshold != team.file.publisher_threshold()
             || publishers.accounts.iter().collect::<BTreeSet<_>>()
                 != team.file.publishers.iter().collect::<BTreeSet<_>>()
     };

@@ -213,7 +213,7 @@ async fn describe(
         cluster_id: Some(cluster.id),
         join: if join.is_empty() { previous.join.clone() } else { join },
         publishers: file.publishers.clone(),
-        publisher_threshold: file.publisher_threshold,
+        publisher_threshold: file.publisher_threshold(),
         first_bundle,
         plugin: release.pinned,
         channel: file.channel.clone(),
@@ -226,7 +226,7 @@ async fn pull(snapshot: &Snapshot<'_>, source: &Source, options: &SyncOptions) -
     let Team { env, file, .. } = snapshot.team;
     let pulled = Client::for_command(env, source, options.credentials.clone())?.pull(source).await?;
     let service = members::service(snapshot);
-    block_in_place(|| pulled.release.verify_threshold(&service, &file.publishers, file.publisher_threshold))?;
+    block_in_place(|| pulled.release.verify_threshold(&service, &file.publishers, file.publisher_threshold()))?;
     Ok(pulled)
 }
 

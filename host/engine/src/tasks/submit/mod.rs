@@ -42,9 +42,6 @@ use crate::tasks::submit::submission::{
     note_unaffordable, own_view, step_after_offer, step_after_revert,
 };
 
-const HASH_FORGOTTEN: &str =
-    "; if the chain has forgotten the hash of the question's block, the answer waits until that block is final";
-
 /// Whether another attempt follows if this one ends without a result.
 pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
     let is_administrators =
@@ -429,7 +426,6 @@ impl Submission<'_> {
                     .ctx
                     .logic_of(&task.spec)
                     .map_or_else(|| revert::explain(&data), |logic| logic.explain_revert(&data));
-                let why = why + if finality::is_awaited(self.ctx, task).await { HASH_FORGOTTEN } else { "" };
                 tracing::debug!(task = index, "the contract refuses the result: {why}");
                 // Report the revert only while the task is open. After that, a revert can also mean that the recorded transaction has
                 // already submitted the result.

@@ -2,24 +2,30 @@
 //!
 //! The operators sign it as a batch, which may have one answer. It needs no durable state: it follows from their locks.
 
+use alloy_primitives::address;
 use eigenshift_engine_logic::base::Binding;
 use eigenshift_engine_logic::{Callbacks, catch_panic};
 use eigenshift_ledger::Task;
-use eigenshift_types::B256;
+use eigenshift_types::{Address, B256, BlockRef, U256};
 
 use crate::context::AvsContext;
 use crate::tasks::errors::StepError;
 
-/// From this age on, an answer goes as final if it can. Without EIP-2935, the contract forgets a hash after [`HASH_BLOCKS`], and that
-/// must not happen while the transaction is pending.
-const LATE_BLOCKS: u64 = HASH_BLOCKS / 2;
+/// A contract has the hashes of this many blocks.
 const HASH_BLOCKS: u64 = 256;
+/// The same with EIP-2935, and that proposal's system contract.
+const HISTORY_BLOCKS: u64 = 8191;
+const HISTORY: Address = address!("0x0000F90827F1C53a10cb7A02335B175320002935");
+/// From this age on, an answer goes as final if it can.
+const LATE_BLOCKS: u64 = HASH_BLOCKS / 2;
+/// A transaction reverts at the operator's cost if the hash expires while it is pending, so none is sent in these last blocks.
+const PENDING_BLOCKS: u64 = 32;
 
 /// An answer whose block is final.
 pub(crate) struct Finality {
     /// The digests of its certified responses, not bound to the block.
     pub digests: Vec<B256>,
-    /// Whether the contract takes no other certificate. Otherwise it may still have the hash.
+    /// Whether no other certificate is safe to send. Otherwise the contract still has the hash.
     pub is_required: bool,
 }
 
@@ -29,7 +35,7 @@ pub(crate) async fn due(ctx: &AvsContext, logic: &dyn Callbacks, task: &Task) ->
     let asked = ctx.task(&task.spec);
     let binding = catch_panic(logic.binding(&asked)).await?;
     let age = ctx.chain.heads().borrow().block.number.saturating_sub(asked.reference_block.number);
-    let is_required = binding == Binding::Finality;
+    let is_required = needs_finality(ctx, binding, asked.reference_block).await;
     if task.certificates.is_empty() || !(is_required || age >= LATE_BLOCKS) {
         return Ok(None);
     }
@@ -49,10 +55,21 @@ pub(crate) async fn due(ctx: &AvsContext, logic: &dyn Callbacks, task: &Task) ->
 /// The contract's binding, if it may refuse a task's own certificates although they are valid.
 #[eigenshift_env::boxed]
 pub(crate) async fn refusing_binding(ctx: &AvsContext, task: &Task) -> Option<Binding> {
-    let age = ctx.chain.heads().borrow().block.number.saturating_sub(task.spec.reference_block.number);
     let logic = ctx.logic_of(&task.spec)?;
     let binding = catch_panic(logic.binding(&ctx.task(&task.spec))).await.ok()?;
-    (binding == Binding::Finality || (binding == Binding::BlockHash && age >= HASH_BLOCKS)).then_some(binding)
+    needs_finality(ctx, binding, task.spec.reference_block).await.then_some(binding)
+}
+
+/// Whether the contract may lack the hash of `block` by the time a transaction is mined.
+async fn needs_finality(ctx: &AvsContext, binding: Binding, block: BlockRef) -> bool {
+    let head = ctx.chain.heads().borrow().block;
+    let age = head.number.saturating_sub(block.number) + PENDING_BLOCKS;
+    if binding != Binding::BlockHash || age <= HASH_BLOCKS {
+        return binding == Binding::Finality;
+    }
+    let number = U256::from(block.number).to_be_bytes_vec().into();
+    age > HISTORY_BLOCKS
+        || !ctx.chain.call(HISTORY, number, head.hash).await.is_ok_and(|hash| hash.len() == B256::len_bytes())
 }
 
 /// Whether an honest aggregator may be unable to submit a task's answer until its block is final.
