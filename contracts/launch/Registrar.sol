@@ -68,6 +68,7 @@ contract Registrar is Owned {
         if (!keyRegistrar.isRegistered(IOperatorKeys.OperatorSet(avs, operatorSetId), operator)) {
             revert NoKeyRegistered(operator);
         }
+        _checkAdmission();
     }
 
     /// @notice Does nothing, whoever calls it. A revert would keep the operator from leaving.
@@ -77,4 +78,7 @@ contract Registrar is Owned {
     function supportsAVS(address avs_) external view returns (bool) {
         return avs_ == avs;
     }
+
+    /// @dev A revert refuses the registration. The set already has the operator.
+    function _checkAdmission() internal view virtual {}
 }

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::Result;
 use eigenshift_testing::setup::workspace::{self, Workspace};
-use eigenshift_testing::setup::{chain_tools, packages};
+use eigenshift_testing::setup::{chain_tools, eigenlayer, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 15] = [
+const LINTED: [&str; 20] = [
     "contracts/avs/AvsBase.sol",
     "contracts/avs/AvsMirror.sol",
     "contracts/avs/Fees.sol",
@@ -16,7 +16,12 @@ const LINTED: [&str; 15] = [
     "contracts/avs/SharedState.sol",
     "contracts/interfaces/IAvsConsumer.sol",
     "contracts/launch",
+    "contracts/libraries/PackedStakes.sol",
+    "contracts/registries/IEigenLayerCore.sol",
     "contracts/registries/RegistryCopy.sol",
+    "contracts/registries/Snapshots.sol",
+    "contracts/registries/StakeRegistry.sol",
+    "contracts/registries/UpkeepRefunds.sol",
     "contracts/test",
     "contracts/testing",
     "testing/support/contracts/CountingMirror.sol",
@@ -53,6 +58,9 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     // Not in foundry.toml, whose remappings reach the projects that use this repository as a library.
     let modules = chain_tools::install(workspace)?.modules;
     let remapping = format!("@openzeppelin/contracts/={}/@openzeppelin/contracts/", modules.display());
+    // foundry.toml lets the tests read only this path.
+    std::fs::create_dir_all(workspace.root.join("target/forge"))?;
+    std::fs::copy(eigenlayer::contracts(workspace)?, workspace.root.join("target/forge/eigenlayer.json"))?;
     let forge = || -> Result<Command> {
         let mut forge = command(workspace, &workspace.root)?;
         forge.env("FOUNDRY_REMAPPINGS", &remapping);
