@@ -109,6 +109,24 @@ const STATE_GAUGES: [Metric<StateStatus, u64>; 8] = [
     ("state_blocks_behind", "Blocks whose events the shared map does not include yet", |state| state.blocks_behind),
 ];
 
+type ReadUpkeep = fn(&eigenshift_engine::status::UpkeepStatus) -> Option<u64>;
+
+const STAKE_GAUGES: [(&str, &str, ReadUpkeep); 3] = [
+    (
+        "stake_expiry_timestamp_seconds",
+        "When the stake registry stops taking questions, unless somebody refreshes it",
+        |status| status.expiry,
+    ),
+    ("stake_sufficient", "Whether the stake registry counts at least its minimum stake", |status| {
+        status.has_stake.map(u64::from)
+    }),
+    (
+        "stake_refund_balance_percent",
+        "The stake registry's balance for refunds, in percent of their daily cap",
+        |status| status.funded_percent,
+    ),
+];
+
 const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
     ("rpc_requests", "Requests to the chain's endpoint; AVSs that share an endpoint share this count", |totals| {
         totals.requests as f64
@@ -279,6 +297,14 @@ impl Collector for NodeMetrics {
             (!is_up || channel.checked_at_ms.is_some()).then(|| (avs.clone(), u64::from(is_up)))
         });
         gauge(encoder, "plugin_channel_up", "Whether the last check of the plugin's channel succeeded", channels)?;
+        for (name, help, read) in STAKE_GAUGES {
+            gauge(
+                encoder,
+                name,
+                help,
+                handles.iter().filter_map(|avs| Some(([avs_label(avs)], read(&avs.upkeep())?))),
+            )?;
+        }
         for (name, help, read) in RPC_COUNTERS {
             counter(encoder, name, help, handles.iter().map(|avs| ([avs_label(avs)], read(&avs.request_totals()))))?;
         }

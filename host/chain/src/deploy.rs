@@ -15,6 +15,9 @@ struct Compiled {
     bytecode: String,
 }
 
+/// The deterministic deployment proxy. Its calldata is the salt, followed by the creation code.
+pub const FACTORY: Address = alloy_primitives::address!("0x4e59b44847b379578588920cA78FbF26c0B4956C");
+
 /// Reads the init code from a compiler's output `{"abi": .., "bytecode": "0x.."}`.
 pub fn init_code(compiled: &str) -> Result<Bytes, Error> {
     let compiled: Compiled =

@@ -1,10 +1,8 @@
 //! Asks the user before a command signs or spends.
 
-use std::io::{BufRead, IsTerminal, Read};
+pub(crate) use eigenshift_devkit::confirm as prompt;
 
 use crate::CliError;
-
-const MAX_REPLY_BYTES: u64 = 64;
 
 /// Why a command stops before it signs or spends.
 #[derive(Debug, thiserror::Error)]
@@ -30,16 +28,4 @@ pub(crate) fn ask(question: &str, is_accepted: bool) -> Result<(), CliError> {
     } else {
         Err(ConfirmError::NotConfirmed.into())
     }
-}
-
-/// Returns whether the user types yes. False without a terminal. Blocks.
-pub(crate) fn prompt(question: &str) -> bool {
-    let input = std::io::stdin();
-    let mut reply = String::new();
-    if input.is_terminal() {
-        eprint!("{question} [yes/no] ");
-        // A reply that cannot be read is no consent.
-        let _ = input.lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
-    }
-    matches!(reply.trim(), "yes" | "y")
 }

@@ -30,6 +30,7 @@ mod provided;
 mod questions;
 mod ready;
 mod recover;
+mod registry;
 mod relay;
 mod removed;
 mod rpc;
@@ -133,6 +134,11 @@ enum Command {
     Task {
         #[command(subcommand)]
         command: task::TaskCommand,
+    },
+    /// Keep an AVS's stake registry fresh. Anybody can.
+    Registry {
+        #[command(subcommand)]
+        command: registry::RegistryCommand,
     },
     /// Deliver an AVS's finalized answers to webhooks, and to mirrors on other chains. Anybody can run it.
     Relay {
@@ -290,6 +296,7 @@ async fn command() -> ExitCode {
         Command::State { command } => questions::entry::run(command).await,
         Command::Ask(args) => ask::run(args).await,
         Command::Task { command } => task::run(command).await,
+        Command::Registry { command } => registry::run(command).await,
         Command::Relay { command } => relay::run(command).await,
     };
     match result {

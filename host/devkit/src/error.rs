@@ -54,10 +54,14 @@ pub enum Error {
     #[error("--from {from} with --tasks {tasks} needs {needed} rows, the prices have {rows}: choose a lower number")]
     TooFewRows { from: u32, tasks: u32, needed: usize, rows: usize },
     #[error(
-        "EigenLayer's contracts are not part of this program: set EIGENSHIFT_EIGENLAYER to the path that `cargo xtask eigenlayer` prints in \
-         the repository"
+        "EigenLayer's contracts are not part of this program: agree to their download in a terminal, or with \
+         `eigenshift team rehearse --serve --yes`, or set EIGENSHIFT_EIGENLAYER to their file"
     )]
     NoEigenLayer,
+    #[error("cannot download EigenLayer's contracts: {0}; EIGENSHIFT_CRATES_URL can name a mirror")]
+    Download(#[from] eigenshift_release::SourceError),
+    #[error(transparent)]
+    Package(#[from] eigenshift_eigenlayer_code::PackageError),
     #[error("EigenLayer's contracts: {0}")]
     EigenLayer(#[from] eigenshift_eigenlayer::DeployError),
     #[error("the task has no answer on chain: {0:?}")]

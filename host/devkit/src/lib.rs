@@ -22,6 +22,7 @@ pub mod author;
 pub mod cluster;
 pub mod demo;
 pub mod dev;
+mod download;
 mod error;
 pub mod localnet;
 pub mod rehearsal;
@@ -36,4 +37,19 @@ pub fn say(text: &str) {
 /// Prints a remark between the rows of `demo` and `dev`.
 fn note(text: &str) {
     say(&format!("      -- {text}"));
+}
+
+/// Returns whether the user types yes. False without a terminal. Blocks.
+#[must_use]
+pub fn confirm(question: &str) -> bool {
+    use std::io::{BufRead, IsTerminal, Read};
+    const MAX_REPLY_BYTES: u64 = 64;
+    let input = std::io::stdin();
+    let mut reply = String::new();
+    if input.is_terminal() {
+        eprint!("{question} [yes/no] ");
+        // A reply that cannot be read is no consent.
+        let _ = input.lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
+    }
+    matches!(reply.trim(), "yes" | "y")
 }

@@ -1,5 +1,5 @@
-//! `eigenshift team rehearse`: play EigenLayer on a local anvil. It deploys the contracts, delegates stake to each new operator, and
-//! transports operator tables when they change. With `--serve`, `localnet` provides the chain.
+//! `eigenshift team rehearse`: play EigenLayer on a local anvil. It deploys the contracts, and delegates stake to each new
+//! operator. It either transports operator tables when they change, or pauses their contracts. With `--serve`, `localnet` provides the chain.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::network::Network;
 use eigenshift_env::Env;
 use eigenshift_node::local::setup;
+use eigenshift_types::RegistryKind;
 
-use crate::demo::eigenlayer::read_contracts;
-use crate::{Error, note};
+use crate::{Error, download, note};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,15 +36,32 @@ pub struct RehearseArgs {
     /// Folder for the files of --serve. Each start replaces them, and keeps all others.
     #[arg(long, value_name = "DIR", default_value = "rehearsal", requires = "serve")]
     pub dir: PathBuf,
-    /// Use `ecdsa-operator-set` instead of `operator-set`.
+    /// Use `operator-set`, with EigenLayer's operator tables, instead of `stake-registry`.
+    #[arg(long, conflicts_with = "ecdsa")]
+    pub tables: bool,
+    /// Use `ecdsa-operator-set` instead of `stake-registry`.
     #[arg(long)]
     pub ecdsa: bool,
+    /// Download EigenLayer's contracts without asking, if they are missing.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl RehearseArgs {
+    pub(crate) const fn kind(&self) -> RegistryKind {
+        match (self.tables, self.ecdsa) {
+            (_, true) => RegistryKind::EcdsaOperatorSet,
+            (true, _) => RegistryKind::OperatorSet,
+            _ => RegistryKind::StakeRegistry,
+        }
+    }
 }
 
 pub(crate) struct Rehearsal {
     env: Env,
     chain: EthereumChain,
     network: Network,
+    kind: RegistryKind,
     /// Owns EigenLayer's contracts. It is none of anvil's accounts, whose nonces belong to the team.
     owner: Wallet,
     /// Funds new accounts on a chain that is not anvil.
@@ -57,10 +74,13 @@ pub(crate) struct Rehearsal {
 
 /// Runs until the process is stopped, or the chain is gone.
 pub async fn run(args: RehearseArgs) -> Result<(), Error> {
-    let contracts = tokio::task::block_in_place(read_contracts)?;
-    let mut rehearsal = Rehearsal::deploy(&args.rpc, &contracts, None).await?;
-    println!("{}", rehearsal.launch_section(args.ecdsa));
-    println!("# Put this section into your launch file, and keep this command running.");
+    let contracts = download::contracts(args.yes).await?;
+    let mut rehearsal = Rehearsal::deploy(&args.rpc, &contracts, args.kind(), None).await?;
+    println!("{}", rehearsal.launch_section());
+    println!(
+        "# Put this section into your launch file, set registry-kind = \"{}\", and keep this command running.",
+        args.kind().name()
+    );
     println!("# Anybody may call mint(address,uint256) on the token {}", rehearsal.network.source.core.token);
     loop {
         rehearsal.env.clock.sleep(ROUND_INTERVAL).await;
@@ -85,18 +105,34 @@ async fn funded_account(
 }
 
 impl Rehearsal {
-    pub(crate) async fn deploy(rpc: &RpcUrl, contracts: &Contracts, faucet: Option<Wallet>) -> Result<Self, Error> {
+    pub(crate) async fn deploy(
+        rpc: &RpcUrl,
+        contracts: &Contracts,
+        kind: RegistryKind,
+        faucet: Option<Wallet>,
+    ) -> Result<Self, Error> {
         let env = Env::real();
         let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
         let chain = EthereumChain::connect(rpc, options, &env).await.map_err(Error::NotAnvil)?;
         let owner = funded_account(&chain, &env, faucet.as_ref()).await.map_err(Error::NotAnvil)?;
         let next_block = chain.head().await?.block.number;
         let network = Network::deploy(&Deployer::new(&setup(&chain, &env, &owner), contracts).await?).await?;
-        Ok(Self { env, chain, network, owner, faucet, next_block, transported: Vec::new(), transported_at: 0 })
+        if !kind.has_tables() {
+            network.pause_tables(&setup(&chain, &env, &owner)).await?;
+        }
+        Ok(Self { env, chain, network, kind, owner, faucet, next_block, transported: Vec::new(), transported_at: 0 })
     }
 
-    pub(crate) fn launch_section(&self, is_ecdsa: bool) -> String {
-        self.network.launch_section(self.chain.chain_id(), is_ecdsa)
+    pub(crate) fn launch_section(&self) -> String {
+        let chain_id = self.chain.chain_id();
+        match self.kind {
+            RegistryKind::StakeRegistry => self.network.stake_section(chain_id),
+            kind => self.network.launch_section(chain_id, kind.is_ecdsa()),
+        }
+    }
+
+    pub(crate) const fn kind(&self) -> RegistryKind {
+        self.kind
     }
 
     /// Reacts to the blocks since the last call. Fails only if the chain is gone.
@@ -119,6 +155,9 @@ impl Rehearsal {
             if let Err(error) = self.delegate_to(operator).await {
                 note(&format!("cannot delegate to {operator}: {error}"));
             }
+        }
+        if !self.kind.has_tables() {
+            return Ok(());
         }
         let tables = self.network.tables(&self.chain).await?;
         let is_due = tables != self.transported || now >= self.transported_at + TRANSPORT_INTERVAL_SECONDS;

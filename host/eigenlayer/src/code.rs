@@ -30,7 +30,7 @@ impl Contracts {
     pub fn read(path: &Path) -> Result<Self, FileError> {
         serde_json::from_str(&read_text(path, MAX_CONTRACTS_BYTES)?)
             .map(Self)
-            .map_err(|error| file_error(path, format!("{error}: use the file that `cargo xtask eigenlayer` prints")))
+            .map_err(|error| file_error(path, format!("{error}: delete the file, or unset EIGENSHIFT_EIGENLAYER")))
     }
 
     /// Returns a contract's creation code without constructor arguments. `libraries` are the libraries that the contract calls. The stored

@@ -110,10 +110,10 @@ impl Core {
 
         let pods =
             deployer.create("core/EigenPodManager", &[], (NOBODY, NOBODY, delegation, pauser, version.clone())).await?;
-        let arguments = (strategies, pods, allocations, pauser, permissions, 0_u32, version.clone());
+        let [leaving, setting] = delays;
+        let arguments = (strategies, pods, allocations, pauser, permissions, leaving, version.clone());
         let new = deployer.create("core/DelegationManager", &[], arguments).await?;
         deployer.fill(delegation, new, Some(initialize.clone())).await?;
-        let [leaving, setting] = delays;
         let arguments = (delegation, NOBODY, pauser, permissions, leaving, setting, version.clone());
         let new = deployer.create("core/AllocationManager", &[], arguments).await?;
         deployer.fill(allocations, new, Some(initialize)).await?;

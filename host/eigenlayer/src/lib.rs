@@ -8,7 +8,7 @@
 //! - [`network`]: everything that a team finds on a public network before its launch.
 //!
 //! # Guarantees
-//! The crate contains none of EigenLayer's bytecode. It reads a file that `cargo xtask eigenlayer` writes.
+//! The crate contains none of EigenLayer's bytecode. It reads a file that `eigenshift-eigenlayer-code` derives from packages.
 //!
 //! # Not here
 //! - The transactions that register operators: `eigenshift-chain` makes them.

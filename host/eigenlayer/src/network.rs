@@ -39,6 +39,7 @@ sol! {
 
     function initialize(address owner, uint256 paused, address updater, uint32 activationDelay, uint16 defaultSplitBips);
     function addChainIDsToWhitelist(uint256[] chainIds, address[] updaters);
+    function pauseAll();
     function delegateTo(address operator, Approval approval, bytes32 salt);
 }
 
@@ -102,6 +103,25 @@ impl Network {
              strategies = [\"{}\"]\nregistry = \"{}\"\ncalculator = \"{}\"\nverifier = \"{}\"\nrewards-coordinator = \"{}\"\n",
             self.source.core.strategy, self.source.registry, self.calculator, verifier.verifier, self.rewards
         )
+    }
+
+    /// Does the same for a `StakeRegistry`, in which stake counts at once.
+    #[must_use]
+    pub fn stake_section(&self, chain_id: u64) -> String {
+        let Source { core, keys, .. } = self.source;
+        format!(
+            "[eigenlayer]\nchain-id = {chain_id}\nmetadata-url = \"https://example.org/avs.json\"\nslasher = \"none\"\n\
+             strategies = [\"{}\"]\nmin-stake = \"1 ether\"\nwarm-up = \"0s\"\nallocation-manager = \"{}\"\nkey-registrar = \"{keys}\"\n",
+            core.strategy, core.allocations
+        )
+    }
+
+    /// Pauses the multichain contracts, as ELIP-020 proposes. `owner` has deployed them.
+    pub async fn pause_tables(&self, owner: &Setup<'_>) -> Result<(), DeployError> {
+        for contract in [self.source.registry, self.verifier.updater] {
+            owner.send(contract, pauseAllCall {}.abi_encode()).await?;
+        }
+        Ok(())
     }
 
     /// Computes the table of every operator set, as of the newest block.

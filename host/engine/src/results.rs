@@ -138,13 +138,13 @@ pub struct ResultRegistry {
 }
 
 fn write_registry<S: Serializer>(registry: &Registry, serializer: S) -> Result<S::Ok, S::Error> {
-    let tables = registry.tables();
+    let set = registry.operator_set();
     let flat = ResultRegistry {
         kind: registry.kind(),
         address: registry.address(),
-        verifier: tables.map(|set| set.verifier),
-        avs: tables.map(|set| set.avs),
-        id: tables.map(|set| set.id),
+        verifier: registry.tables().map(|set| set.verifier),
+        avs: set.map(|set| set.avs),
+        id: set.map(|set| set.id),
         block: if let Registry::EcdsaStakeRegistry(stakes) = registry { Some(stakes.block) } else { None },
     };
     flat.serialize(serializer)
@@ -158,6 +158,9 @@ fn read_registry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Registry,
         RegistryKind::Middleware => Some(Registry::Middleware { address }),
         RegistryKind::OperatorSet => tables().map(Registry::OperatorSet),
         RegistryKind::EcdsaOperatorSet => tables().map(Registry::EcdsaOperatorSet),
+        RegistryKind::StakeRegistry => avs
+            .zip(id)
+            .map(|(avs, id)| Registry::StakeRegistry(eigenshift_types::StakeSet { registry: address, avs, id })),
         RegistryKind::EcdsaStakeRegistry => {
             block.map(|block| Registry::EcdsaStakeRegistry(StakeRegistry { address, block }))
         }

@@ -91,6 +91,18 @@ impl MemberStatus {
     }
 }
 
+/// The last check of a `StakeRegistry`. Empty for other registries.
+#[derive(Clone, Debug, Default)]
+pub struct UpkeepStatus {
+    /// The last block time for a new question, in Unix seconds. `None` before the first refresh.
+    pub expiry: Option<u64>,
+    /// Whether at least the minimum stake counts.
+    pub has_stake: Option<bool>,
+    /// The balance for refunds, in percent of their daily cap.
+    pub funded_percent: Option<u64>,
+    pub warnings: Vec<String>,
+}
+
 /// Describes a member's problem, if it has one.
 fn trouble(node: NodeId, member: &Member, state: &State, contacts: &Contacts) -> Option<String> {
     if member.down {

@@ -223,7 +223,11 @@ impl Settings {
     /// Returns the first ledger version whose nodes can decode these settings.
     #[must_use]
     pub const fn since(&self) -> u32 {
-        if self.registry.kind().is_ecdsa() { 4 } else { 2 }
+        match self.registry.kind() {
+            RegistryKind::StakeRegistry => 8,
+            kind if kind.is_ecdsa() => 4,
+            _ => 2,
+        }
     }
 
     /// If this software does not support the settings' ledger version or fuel schedule, returns a description of the unsupported value.
@@ -246,7 +250,8 @@ impl Settings {
         let has_forbidden_threshold =
             thresholds.iter().any(|threshold| *threshold <= 50) && !self.allow_minority_thresholds;
         let plugin_order = self.rotation.order == Order::Plugin;
-        let rules: [(bool, &'static str); 21] = [
+        let has_snapshots = self.registry.kind() == RegistryKind::StakeRegistry;
+        let rules: [(bool, &'static str); 23] = [
             (self.unknown_rules().is_none(), "this software does not support this ledger-version or fuel-schedule"),
             (
                 !self.quorums.numbers.is_empty() && self.quorums.numbers.len() <= 16 && ascending,
@@ -256,6 +261,8 @@ impl Settings {
                 self.registry.kind() == RegistryKind::OperatorRegistry || self.curve == Curve::Bn254,
                 "EigenLayer's contracts have keys over bn254 only",
             ),
+            (!has_snapshots || self.rules().includes(self.since()), "stake-registry needs ledger-version 8"),
+            (!has_snapshots || self.quorums.numbers == [0], "stake-registry has only the quorum 0"),
             (self.rules().includes(self.since()), "ECDSA registries need ledger-version 4"),
             (
                 self.registry.kind() != RegistryKind::EcdsaStakeRegistry || self.quorums.numbers == [0],

@@ -265,7 +265,7 @@ impl Start {
         }
         let chain_id = source.chain_id();
         let coordinator = rewards_coordinator.or(rewards::rewards_coordinator(chain_id));
-        if let Some((coordinator, set)) = coordinator.zip(options.entrance.registry().tables()) {
+        if let Some((coordinator, set)) = coordinator.zip(options.entrance.registry().operator_set()) {
             let earner = Earner { chain_id, coordinator, set, operator: options.wallet.address() };
             node.totals.add_rewards(&options.service.avs, Arc::clone(&source), earner);
         }

@@ -21,7 +21,9 @@ pub const MAX_MEMBER_URLS: usize = 16;
 /// The format of a descriptor that needs no later key.
 pub const FORMAT: u32 = 1;
 /// The format that adds `publisher-threshold` and `rewards-coordinator`.
-pub const NEWEST_FORMAT: u32 = 2;
+const THRESHOLD_FORMAT: u32 = 2;
+/// The format that adds the kind `stake-registry`.
+pub const NEWEST_FORMAT: u32 = 3;
 
 /// The ledger's limit.
 const MAX_PUBLISHERS: usize = 64;
@@ -32,7 +34,7 @@ const MAX_SHOWN_CHARS: usize = 512;
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Descriptor {
-    /// [`FORMAT`] or [`NEWEST_FORMAT`]. [`Descriptor::to_toml`] ignores it, and writes the oldest format that has the keys in use.
+    /// [`FORMAT`] to [`NEWEST_FORMAT`]. [`Descriptor::to_toml`] ignores it, and writes the oldest format that has the keys in use.
     pub format: u32,
     /// Name of the AVS.
     pub id: AvsId,
@@ -94,6 +96,16 @@ pub struct Descriptor {
     pub cluster: Option<toml::Table>,
 }
 
+/// Returns the oldest format that has this kind of registry, and the keys of format 2 if they are needed.
+#[must_use]
+pub const fn oldest_format(kind: RegistryKind, needs_format_2: bool) -> u32 {
+    match kind {
+        RegistryKind::StakeRegistry => NEWEST_FORMAT,
+        _ if needs_format_2 => THRESHOLD_FORMAT,
+        _ => FORMAT,
+    }
+}
+
 const fn default_threshold() -> u32 {
     1
 }
@@ -107,7 +119,7 @@ pub enum DescriptorError {
     NotText,
     /// The descriptor was written for another release of EigenShift.
     #[error(
-        "the descriptor has format {0}, and this release reads formats {FORMAT} and {NEWEST_FORMAT}: upgrade eigenshift"
+        "the descriptor has format {0}, and this release reads formats {FORMAT} to {NEWEST_FORMAT}: upgrade eigenshift"
     )]
     Format(u32),
     /// The descriptor has a key that does not exist, or that only an operator may set, such as `rpc`, `bls-key`, `max-spending-per-day` or
@@ -204,15 +216,16 @@ impl Descriptor {
     fn problem(&self) -> Option<(&'static str, &'static str)> {
         const ZERO_ADDRESS: &str = "give the contract's address; this is the zero address";
         const NEEDS_SET: &str = "it needs registry-kind = \"operator-set\"";
-        let is_set = self.registry_kind.has_tables();
+        let has_tables = self.registry_kind.has_tables();
+        let is_set = self.registry_kind.has_operator_set();
         let is_stake_registry = self.registry_kind == RegistryKind::EcdsaStakeRegistry;
         let is_eigenlayer = self.registry_kind != RegistryKind::OperatorRegistry;
         let problems = [
             (self.chain_id == 0 || i64::try_from(self.chain_id).is_err(), "chain-id", "give the chain's number"),
             (self.service_manager.is_zero(), "service-manager", ZERO_ADDRESS),
             (self.registry.is_zero(), "registry", ZERO_ADDRESS),
-            (is_set && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
-            (!is_set && self.verifier.is_some(), "verifier", NEEDS_SET),
+            (has_tables && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
+            (!has_tables && self.verifier.is_some(), "verifier", NEEDS_SET),
             (!is_set && self.operator_set != 0, "operator-set", NEEDS_SET),
             (!is_set && self.rewards_coordinator.is_some(), "rewards-coordinator", NEEDS_SET),
             (self.rewards_coordinator == Some(Address::ZERO), "rewards-coordinator", ZERO_ADDRESS),
@@ -279,22 +292,15 @@ impl Descriptor {
     /// Returns the descriptor as TOML. Equal descriptors give equal text.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let kind = match self.registry_kind {
-            RegistryKind::OperatorRegistry => "operator-registry",
-            RegistryKind::Middleware => "middleware",
-            RegistryKind::OperatorSet => "operator-set",
-            RegistryKind::EcdsaOperatorSet => "ecdsa-operator-set",
-            RegistryKind::EcdsaStakeRegistry => "ecdsa-stake-registry",
-        };
         let has_threshold = self.publisher_threshold != default_threshold();
-        let format = if has_threshold || self.rewards_coordinator.is_some() { NEWEST_FORMAT } else { FORMAT };
+        let format = oldest_format(self.registry_kind, has_threshold || self.rewards_coordinator.is_some());
         let entries = [
             ("format", Some(Value::Integer(format.into()))),
             ("id", Some(quoted(&self.id))),
             ("chain-id", i64::try_from(self.chain_id).ok().map(Value::Integer)),
             ("service-manager", Some(quoted(&self.service_manager))),
             ("registry", Some(quoted(&self.registry))),
-            ("registry-kind", Some(quoted(&kind))),
+            ("registry-kind", Some(quoted(&self.registry_kind.name()))),
             ("registry-block", self.registry_block.and_then(|block| i64::try_from(block).ok()).map(Value::Integer)),
             ("verifier", self.verifier.as_ref().map(quoted)),
             ("operator-set", (self.operator_set != 0).then(|| Value::Integer(self.operator_set.into()))),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_chain::registry::permissions::{Controller, Permission};
+use eigenshift_chain::registry::snapshots::State;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, Registry, TableRegistry};
 use serde::Serialize;
@@ -16,6 +17,9 @@ sol! {
     struct OperatorSetConfig { address owner; uint32 maxStalenessPeriod; }
 
     function owner() returns (address);
+
+    // `AllocationManager`.
+    function setAVSRegistrar(address avs, address registrar);
 
     // `CrossChainRegistry`.
     function getOperatorTableCalculator(OperatorSet set) returns (address);
@@ -33,6 +37,8 @@ pub struct Authority {
     pub admins: BTreeSet<Address>,
     pub calculator: Option<Address>,
     pub root_signers: Option<RootSigners>,
+    /// For a `StakeRegistry`: whether the contract is this release's. `admins` can then only admit and eject.
+    pub is_ownerless: Option<bool>,
 }
 
 /// The operator set that signs EigenLayer's global table root.
@@ -48,6 +54,18 @@ impl Authority {
     /// `source` is the chain where operators register.
     #[eigenshift_env::boxed]
     pub async fn read(chain: &dyn Chain, source: &dyn Chain, registry: Registry) -> Result<Self, Error> {
+        if let Registry::StakeRegistry(set) = registry {
+            let state = State::read(source, set.registry).await?;
+            let terms = &state.terms;
+            let is_genuine = terms.are_those_of(set.registry) && (terms.avs, terms.operatorSetId) == (set.avs, set.id);
+            let permission =
+                Permission { target: terms.allocationManager, selector: setAVSRegistrarCall::SELECTOR.into() };
+            let mut admins = BTreeSet::new();
+            if let Some(controller) = Controller::find(source, registry, state.head.block.hash).await? {
+                admins.extend(controller.holders(set.avs, permission).await?);
+            }
+            return Ok(Self { admins, is_ownerless: Some(is_genuine), ..Self::default() });
+        }
         let Some(set) = registry.tables() else {
             let owner = probe(source, registry.address(), ownerCall {}).await?;
             return Ok(Self { admins: owner.into_iter().collect(), ..Self::default() });
@@ -62,7 +80,7 @@ impl Authority {
         }
         let call = getOperatorTableCalculatorCall { set: OperatorSet { avs: set.avs, id: set.id } };
         let calculator = probe(source, set.registry, call).await?;
-        Ok(Self { admins, calculator, root_signers: root_signers(chain, set).await? })
+        Ok(Self { admins, calculator, root_signers: root_signers(chain, set).await?, is_ownerless: None })
     }
 
     /// Returns one line for each party.
@@ -70,6 +88,15 @@ impl Authority {
     pub fn lines(&self) -> Vec<String> {
         let names: Vec<String> = self.admins.iter().map(Address::to_string).collect();
         let admins = if names.is_empty() { "the registry's admins".to_owned() } else { enumerate(&names) };
+        if let Some(is_genuine) = self.is_ownerless {
+            let mut lines = vec![format!(
+                "{admins} cannot assign stake, but can eject everybody, and answer with the minimum stake after its warm-up"
+            )];
+            if !is_genuine {
+                lines.push("the registry is not this release's `StakeRegistry` for this set: its code may let somebody answer without stake".to_owned());
+            }
+            return lines;
+        }
         let Some(calculator) = self.calculator else {
             return vec![format!("{admins} can answer without stake, by changing the registry's weights")];
         };

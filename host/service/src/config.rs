@@ -203,13 +203,13 @@ pub struct AvsConfig {
     /// Example: `service-manager = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
     #[serde(with = "text")]
     pub service_manager: Address,
-    /// Address of the contract that holds the operators' keys and stakes: this project's operator registry, the
+    /// Address of the contract that holds the operators' keys and stakes: this project's `StakeRegistry` or operator registry, the
     /// `SlashingRegistryCoordinator` or `ECDSAStakeRegistry` of EigenLayer's middleware, or EigenLayer's `CrossChainRegistry`.
     /// Required.
     /// Example: `registry = "0x5FbDB2315678afecb367f032d93F642f64180aa3"`
     #[serde(with = "text")]
     pub registry: Address,
-    /// The kind of contract at `registry`: `operator-registry` (this project's), `middleware` (EigenLayer's), `operator-set` or
+    /// The kind of contract at `registry`: `stake-registry` or `operator-registry` (this project's), `middleware` (EigenLayer's), `operator-set` or
     /// `ecdsa-operator-set` (an operator set of EigenLayer, with BLS or ECDSA keys), or `ecdsa-stake-registry` (as in Hello World).
     /// Default: `operator-registry`
     /// Example: `registry-kind = "middleware"`
@@ -220,7 +220,7 @@ pub struct AvsConfig {
     /// Default: none.
     /// Example: `registry-block = 21000000`
     pub registry_block: Option<u64>,
-    /// Address of EigenLayer's `BN254CertificateVerifier` or `ECDSACertificateVerifier` on the AVS's chain. Required for an operator set,
+    /// Address of EigenLayer's `BN254CertificateVerifier` or `ECDSACertificateVerifier` on the AVS's chain. Required for the kinds with operator tables,
     /// and not allowed otherwise.
     /// Default: none.
     /// Example: `verifier = "0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"`
@@ -411,6 +411,21 @@ pub struct AvsConfig {
     /// Default: the operator's account sends them.
     /// Example: `sender-key = "sender.key"`
     pub sender_key: Option<PathBuf>,
+    /// File with the secret key of the account with which the node keeps a `stake-registry` fresh. It needs a little ether, because
+    /// refunds come after the gas. Use it for nothing else.
+    /// Default: none; the node only watches the registry.
+    /// Example: `upkeep-key = "upkeep.key"`
+    pub upkeep_key: Option<PathBuf>,
+    /// File with the password of the key file in `upkeep-key`, on one line.
+    /// Default: none; `upkeep-key` is not encrypted.
+    /// Example: `upkeep-password = "upkeep.password"`
+    pub upkeep_password: Option<PathBuf>,
+    /// Daily (UTC) limit on what `upkeep-key` pays without a refund. It does so only in the last two days before the registry expires,
+    /// and for a transaction that reverts.
+    /// Default: `0.02 ether`.
+    /// Example: `max-upkeep-per-day = "0.05 ether"`
+    #[serde(default, with = "text")]
+    pub max_upkeep_per_day: Option<Amount>,
     /// File with the password of the key file in `sender-key`, on one line.
     /// Default: none; `sender-key` is not encrypted.
     /// Example: `sender-password = "sender.password"`

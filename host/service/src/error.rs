@@ -7,6 +7,7 @@ use crate::join::JoinError;
 use crate::keys::KeyError;
 use crate::operator::{NotYet, OperatorError};
 use crate::transactions::SendingError;
+use crate::upkeep::UpkeepError;
 use crate::wallet::WalletError;
 
 /// Why a configured node cannot start, register or join.
@@ -37,6 +38,8 @@ pub enum ServiceError {
     Release(#[from] eigenshift_release::ReleaseError),
     #[error("{code}: {0}", code = .0.code())]
     Source(#[from] eigenshift_release::SourceError),
+    #[error("{code}: {0}", code = .0.code())]
+    Upkeep(#[from] UpkeepError),
     #[error("--bootstrap {0}: the configuration has no AVS with that id")]
     UnknownAvs(AvsId),
     /// The node cannot continue, and must be stopped with [`Node::kill`](eigenshift_node::Node::kill).

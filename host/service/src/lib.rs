@@ -86,6 +86,7 @@ mod run;
 mod source_chains;
 pub mod steps;
 pub mod transactions;
+pub mod upkeep;
 pub mod wallet;
 
 pub use applications::Reloader;

@@ -64,6 +64,7 @@ impl AnswerGas {
         let slot = if is_amsterdam { 110_000 } else { 22_100 };
         let (with_all, with_fewest) = match kind {
             RegistryKind::OperatorRegistry => (205_000, 205_000 + 21_000 * absent),
+            RegistryKind::StakeRegistry => (190_000, 190_000 + 8_000 * absent),
             RegistryKind::Middleware => (265_000, 265_000 + 21_000 * absent),
             RegistryKind::OperatorSet => (250_000, 250_000 + 20_000 * absent),
             RegistryKind::EcdsaOperatorSet => {
@@ -223,7 +224,7 @@ impl fmt::Display for Forecast {
 
 /// Counts the operators of a set, or of a registry's quorum 0. `source` is the chain where they register.
 pub(crate) async fn count_operators(source: &dyn Chain, registry: Registry, curve: Curve) -> Result<usize, Error> {
-    let Some(set) = registry.tables() else {
+    let Some(set) = registry.operator_set() else {
         let head = source.head().await?.block;
         return Ok(registry::operators(source, registry, curve, &[0], head).await?.operators.len());
     };

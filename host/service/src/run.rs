@@ -196,6 +196,8 @@ impl Opened {
         let (starts, started) = mpsc::unbounded_channel();
         let followers =
             channel::follow_all(node.clone(), env.clone(), files.clone(), config.node.data_dir.clone(), started);
+        let (upkeeps, to_keep) = mpsc::unbounded_channel();
+        let upkeep = crate::upkeep::run_all(node.clone(), to_keep);
         let shared = SharedContext {
             endpoints: Endpoints::default(),
             env,
@@ -206,6 +208,7 @@ impl Opened {
             registering: Arc::default(),
             files: files.clone(),
             starts,
+            upkeeps,
         };
         let source = ConfigSource { path: path.clone(), shared: shared.clone() };
         node.configured_by(Arc::new(source));
@@ -217,8 +220,9 @@ impl Opened {
         let serving = async move {
             tokio::select! {
                 Some(why) = starting => ServiceError::Node(why),
-                // Never completes, because the node's source holds a sender.
+                // These two never complete, because the node's source holds their senders.
                 () = followers => ServiceError::Node(NodeError::Stopping),
+                () = upkeep => ServiceError::Node(NodeError::Stopping),
                 why = fatal => ServiceError::Fatal(why.unwrap_or_default()),
             }
         };

@@ -4,12 +4,9 @@
 //! Anybody can send the same deployment first, and the factory reverts for a contract that exists. So the call deploys a wrapper, whose
 //! constructor calls the factory only if the contract is missing. The wrapper destroys itself, which frees its own address (EIP-6780).
 
-use alloy_primitives::address;
 use eigenshift_chain::TransactionRequest;
+pub use eigenshift_chain::deploy::FACTORY;
 use eigenshift_types::{Address, B256};
-
-/// The deterministic deployment proxy. Its calldata is the salt, followed by the creation code.
-pub const FACTORY: Address = address!("0x4e59b44847b379578588920cA78FbF26c0B4956C");
 
 const SALT_BYTES: usize = 32;
 const WRAPPER_BYTES: u8 = 54;

@@ -85,10 +85,10 @@ pub enum TeamError {
          `strategies`, and use that of a token, such as stETH"
     )]
     NativeEther(Address),
-    /// Eigen Labs' calculators add up the shares of all strategies, whatever they are worth.
+    /// A `StakeRegistry` and Eigen Labs' calculators add up the shares of all strategies, whatever they are worth.
     #[error(
-        "the calculator adds up the shares of all strategies, without prices: list one strategy, name a calculator of your own, or set \
-         equal-shares = true if a share of each has the same value"
+        "the shares of all strategies are added up without prices: list one strategy, set equal-shares = true if a share of each has \
+         the same value, or use operator tables with a calculator of your own"
     )]
     UnequalShares,
     /// The table calculator reverts, or its table is for the other signature scheme. EigenLayer would transport no tables.
@@ -127,9 +127,29 @@ pub enum TeamError {
     SetDiffers { key: &'static str, found: String },
     /// EigenLayer keeps one registrar for each AVS. Replacing it would close the owner's other operator sets.
     #[error(
-        "the owner already has an operator set with the registrar {0}: restore the lock file of that launch, or choose another owner"
+        "the owner already has an operator set with the registrar {0}: restore the lock file of that launch, set \
+         reuse-set = true for a stake-registry, or choose another owner"
     )]
     OtherRegistrar(Address),
+    /// The launch file has `reuse-set = true`, but its owner has no such operator set.
+    #[error("the owner has no operator set {0} to reuse: correct `owner` and `operator-set`, or delete `reuse-set`")]
+    NoSet(u32),
+    /// `key-registrar` and `allocation-manager` do not belong to one deployment of EigenLayer.
+    #[error("{0} is not the key registrar of this allocation manager: correct `key-registrar` or `allocation-manager`")]
+    KeyRegistrar(Address),
+    /// A refresh of the stake registry must read every member in one transaction: at most 200, and at most 600 divided by the number of
+    /// strategies.
+    #[error("a stake registry with these strategies can read only {0} members: eject some first")]
+    TooManyMembers(usize),
+    /// A snapshot lasts 7 days, which is safe only if stake stays slashable for 14.
+    #[error("EigenLayer releases stake after {hours} hours, too soon for a stake registry: upgrade eigenshift")]
+    ShortDeallocation { hours: u64 },
+    /// A question's snapshot could expire before its deadline.
+    #[error(
+        "the contract's response window is {window} s, but the stake registry's grace is {grace} s: raise `grace` under [eigenlayer] \
+         before the launch, to 3d at most, or shorten `responseWindow()`"
+    )]
+    Grace { window: u64, grace: u64 },
     /// The artifact is missing or invalid, or has no deployable bytecode.
     #[error(transparent)]
     InvalidArtifact(ArtifactError),
@@ -276,6 +296,11 @@ impl TeamError {
             Self::Destination(_) => "launch-destination",
             Self::Verifier { .. } => "launch-verifier",
             Self::SetDiffers { .. } => "launch-set-differs",
+            Self::NoSet(_) => "launch-no-set",
+            Self::KeyRegistrar(_) => "launch-key-registrar",
+            Self::TooManyMembers(_) => "too-many-members",
+            Self::ShortDeallocation { .. } => "launch-short-deallocation",
+            Self::Grace { .. } => "launch-grace",
             Self::OtherRegistrar(_) => "launch-other-registrar",
             Self::InvalidArtifact(_) | Self::Artifact(_) => "launch-artifact",
             Self::StaleArtifact(error) => error.code(),

@@ -7,6 +7,7 @@ pub(crate) mod presets;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eigenshift_chain::registry::snapshots::Terms;
 use eigenshift_config::lookalikes::{Lookalike, replace_with_ascii};
 use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, ValueError, text};
@@ -29,7 +30,7 @@ pub struct LaunchFile {
     /// The account or Safe that owns every contract. EigenLayer knows the AVS by this address.
     #[serde(with = "text")]
     pub owner: Address,
-    /// `operator-set`, `ecdsa-operator-set` or `operator-registry`.
+    /// `stake-registry`, `operator-set`, `ecdsa-operator-set` or `operator-registry`.
     pub registry_kind: RegistryKind,
     #[serde(with = "text")]
     pub publishers: Vec<Address>,
@@ -113,6 +114,27 @@ pub struct EigenLayer {
     pub verifier: Option<Address>,
     #[serde(default, with = "text")]
     pub rewards_coordinator: Option<Address>,
+    /// This key and the following ones are only for `stake-registry`.
+    #[serde(default, with = "text")]
+    pub allocation_manager: Option<Address>,
+    #[serde(default, with = "text")]
+    pub key_registrar: Option<Address>,
+    /// In shares.
+    #[serde(default, with = "text")]
+    pub min_stake: Option<Amount>,
+    #[serde(default, with = "text")]
+    pub warm_up: Option<Duration>,
+    /// How long a snapshot outlives its successor.
+    #[serde(default, with = "text")]
+    pub grace: Option<Duration>,
+    #[serde(default, with = "text")]
+    pub daily_refunds: Option<Amount>,
+    /// All that the launch sends to the registry.
+    #[serde(default, with = "text")]
+    pub refund_balance: Option<Amount>,
+    /// Whether the operator set is that of an earlier launch.
+    #[serde(default)]
+    pub reuse_set: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -161,8 +183,8 @@ impl EigenLayer {
 }
 
 impl LaunchFile {
-    /// Reads and checks a launch file, and fills in the defaults of `[eigenlayer]`. Afterwards, `registry`, `calculator`, `verifier` and
-    /// `staleness` are set.
+    /// Reads and checks a launch file, and fills in the defaults of `[eigenlayer]`. Afterwards, all addresses, durations and
+    /// amounts of its kind of registry are set.
     pub fn read(path: &Path) -> Result<Self, TeamError> {
         if matches!(path.try_exists(), Ok(false)) {
             let why = "there is no such file: check the path, or write a launch file with `eigenshift team init`";
@@ -188,7 +210,7 @@ impl LaunchFile {
         let adds_unlike_shares = |eigenlayer: &EigenLayer| {
             eigenlayer.strategies.len() > 1
                 && !eigenlayer.equal_shares
-                && eigenlayer.calculator.is_some_and(presets::is_standard_calculator)
+                && eigenlayer.calculator.is_none_or(presets::is_standard_calculator)
         };
         if file.eigenlayer.as_ref().is_some_and(adds_unlike_shares) {
             return Err(TeamError::UnequalShares);
@@ -200,6 +222,26 @@ impl LaunchFile {
     #[must_use]
     pub fn publisher_threshold(&self) -> u32 {
         self.publisher_threshold.unwrap_or_else(|| u32::try_from(self.publishers.len() / 2 + 1).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the constructor's argument. `None` unless the kind is `stake-registry`.
+    #[must_use]
+    pub fn stake_terms(&self) -> Option<Terms> {
+        let eigenlayer = self.eigenlayer.as_ref()?;
+        let seconds = |span: Option<Duration>| u32::try_from(span?.as_secs()).ok();
+        let mut strategies = eigenlayer.strategies.clone();
+        strategies.sort_unstable();
+        Some(Terms {
+            allocationManager: eigenlayer.allocation_manager?,
+            keyRegistrar: eigenlayer.key_registrar?,
+            avs: self.owner,
+            operatorSetId: eigenlayer.operator_set,
+            strategies,
+            minTotalStake: eigenlayer.min_stake?.0.saturating_to(),
+            warmUp: seconds(eigenlayer.warm_up)?,
+            grace: seconds(eigenlayer.grace)?,
+            dailyRefunds: eigenlayer.daily_refunds?.0.saturating_to(),
+        })
     }
 
     /// Returns the id of the chain where operators register.
@@ -253,6 +295,32 @@ slasher = "none"
 address = "0x4444444444444444444444444444444444444444"
 sender = "0x5555555555555555555555555555555555555555"
 "#;
+
+    /// The same with a `StakeRegistry` on Ethereum.
+    pub(crate) fn stake_example() -> String {
+        let text = EXAMPLE.replace("8453", "1").replace("operator-set", "stake-registry");
+        text.replace("slasher =", "min-stake = \"100 ether\"\nslasher =")
+    }
+
+    #[test]
+    fn a_stake_registry_needs_a_minimum_and_gets_safe_defaults() {
+        let terms = parse(&stake_example()).unwrap().stake_terms().unwrap();
+        assert_eq!((terms.warmUp, terms.grace), (86_400, 86_400));
+        assert_eq!(parse(EXAMPLE).unwrap().stake_terms(), None);
+        for (old, new, expected) in [
+            ("min-stake = \"100 ether\"", "", "add `min-stake`"),
+            ("100 ether", "0 wei", "(eigenlayer.min-stake)"),
+            ("slasher =", "warm-up = \"0s\"\nslasher =", "(eigenlayer.warm-up)"),
+            ("slasher =", "grace = \"4d\"\nslasher =", "(eigenlayer.grace)"),
+            ("slasher =", "staleness = \"9d\"\nslasher =", "only for operator tables"),
+            ("stake-registry", "operator-set", "only for stake-registry"),
+            ("chain-id = 1\nowner", "chain-id = 8453\nowner", "where operators register"),
+            ("[\"0x3333", "[\"0x6666666666666666666666666666666666666666\", \"0x3333", "equal-shares"),
+        ] {
+            let error = parse(&stake_example().replace(old, new)).unwrap_err().to_string();
+            assert!(error.contains(expected), "{new}: {error}");
+        }
+    }
 
     pub(crate) fn parse(text: &str) -> Result<LaunchFile, TeamError> {
         LaunchFile::parse(Path::new("launch.toml"), text)

@@ -64,7 +64,7 @@ impl Team {
         Ok(Self { env: env.clone(), path: path.to_owned(), file, chain, source, progress })
     }
 
-    /// Returns the operator set. `None` for `operator-registry`.
+    /// Returns the operator set, if it has tables.
     #[must_use]
     pub fn operator_set(&self) -> Option<TableRegistry> {
         let eigenlayer = self.file.eigenlayer.as_ref()?;
@@ -122,7 +122,9 @@ impl Team {
         }
         if let (Delivery::Key(_), Some(price)) = (delivery, chain.gas_price().await?) {
             let have = chain.balance(account).await?;
-            let need = U256::from(simulated.total_gas()) * U256::from(price.total());
+            let own = steps.iter().filter(|step| step.chain_id == chain.chain_id());
+            let gas = U256::from(simulated.total_gas()) * U256::from(price.total());
+            let need = own.fold(gas, |need, step| need.saturating_add(step.request.value));
             if have < need {
                 return Err(Error::NoFunds { account, have, need }.into());
             }
@@ -214,7 +216,8 @@ impl Step {
     }
 }
 
-pub(crate) async fn connect(
+/// Connects to the endpoint that `flag` names, for a command that runs only briefly.
+pub async fn connect(
     env: &Env,
     flag: &'static str,
     url: &RpcUrl,

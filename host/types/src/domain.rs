@@ -33,9 +33,10 @@ impl SigningDomain {
                 Self::EcdsaTable { verifier: set.verifier, time: table_time.unwrap_or(0) }
             }
             Registry::EcdsaStakeRegistry(_) => Self::PersonalMessage,
-            Registry::OperatorRegistry(_) | Registry::Middleware { .. } | Registry::OperatorSet(_) => {
-                Self::of_bls(table_time)
-            }
+            Registry::OperatorRegistry(_)
+            | Registry::Middleware { .. }
+            | Registry::OperatorSet(_)
+            | Registry::StakeRegistry(_) => Self::of_bls(table_time),
         }
     }
 

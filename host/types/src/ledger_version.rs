@@ -1,7 +1,7 @@
 //! The ledger versions under which this release works. `eigenshift_ledger::Rules` says what each one changes.
 
 /// The ledger version of new clusters, unless their settings select an older version.
-pub const LEDGER_VERSION: u32 = 7;
+pub const LEDGER_VERSION: u32 = 8;
 
 /// On an older ledger, a node only raises the version.
 pub const FIRST_RUNNABLE_VERSION: u32 = 7;

@@ -66,7 +66,9 @@ pub use domain::SigningDomain;
 pub use ids::{AvsId, ClusterId, CommandId, Epoch, Identity, NodeId, OperatorId, ResponseKey, Stake, TaskIndex};
 pub use join::{Join, SignedJoin};
 pub use node_key::{NodeKey, NodePublicKey, NodeSignature};
-pub use operators::{OperatorRecord, OperatorSet, QuorumRecord, Registry, RegistryKind, StakeRegistry, TableRegistry};
+pub use operators::{
+    OperatorRecord, OperatorSet, QuorumRecord, Registry, RegistryKind, StakeRegistry, StakeSet, TableRegistry,
+};
 pub use question::{QuestionId, TriggerId};
 pub use response::{ResponseEnvelope, SignedResponse};
 pub use task::{Bitmap, Certificate, Outcome, Quorums, TaskSpec, certificate_digest, signed_digest};

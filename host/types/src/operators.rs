@@ -23,6 +23,8 @@ pub enum RegistryKind {
     EcdsaOperatorSet,
     /// The `ECDSAStakeRegistry` of EigenLayer's middleware, as the Hello World AVS uses it.
     EcdsaStakeRegistry,
+    /// This project's `StakeRegistry`, which takes an operator set's BN254 keys and stakes from EigenLayer's core contracts.
+    StakeRegistry,
 }
 
 impl RegistryKind {
@@ -36,6 +38,25 @@ impl RegistryKind {
     #[must_use]
     pub const fn has_tables(self) -> bool {
         matches!(self, Self::OperatorSet | Self::EcdsaOperatorSet)
+    }
+
+    /// Returns whether operators register for an operator set, and allocate stake to it.
+    #[must_use]
+    pub const fn has_operator_set(self) -> bool {
+        self.has_tables() || matches!(self, Self::StakeRegistry)
+    }
+
+    /// Returns the value of `registry-kind` in files.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::OperatorRegistry => "operator-registry",
+            Self::Middleware => "middleware",
+            Self::OperatorSet => "operator-set",
+            Self::EcdsaOperatorSet => "ecdsa-operator-set",
+            Self::EcdsaStakeRegistry => "ecdsa-stake-registry",
+            Self::StakeRegistry => "stake-registry",
+        }
     }
 }
 
@@ -54,6 +75,8 @@ pub enum Registry {
     EcdsaOperatorSet(TableRegistry),
     /// See [`RegistryKind::EcdsaStakeRegistry`].
     EcdsaStakeRegistry(StakeRegistry),
+    /// See [`RegistryKind::StakeRegistry`].
+    StakeRegistry(StakeSet),
     /// See [`RegistryKind::OperatorRegistry`]. Encoded as the bare address, for compatibility with data that predates the other kinds.
     #[serde(untagged)]
     OperatorRegistry(Address),
@@ -76,6 +99,7 @@ impl Registry {
             Self::OperatorSet(_) => RegistryKind::OperatorSet,
             Self::EcdsaOperatorSet(_) => RegistryKind::EcdsaOperatorSet,
             Self::EcdsaStakeRegistry(_) => RegistryKind::EcdsaStakeRegistry,
+            Self::StakeRegistry(_) => RegistryKind::StakeRegistry,
         }
     }
 
@@ -86,22 +110,53 @@ impl Registry {
             Self::OperatorRegistry(address) | Self::Middleware { address } => *address,
             Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => set.registry,
             Self::EcdsaStakeRegistry(registry) => registry.address,
+            Self::StakeRegistry(set) => set.registry,
         }
     }
 
     /// Whether the registry's operators can have admins and appointees in EigenLayer's `PermissionController`.
     #[must_use]
     pub const fn has_permission_controller(&self) -> bool {
-        matches!(self, Self::Middleware { .. } | Self::OperatorSet(_) | Self::EcdsaOperatorSet(_))
+        matches!(self, Self::Middleware { .. }) || self.kind().has_operator_set()
     }
 
-    /// Returns the operator set, if the registry is one.
+    /// Returns the operator set, if EigenLayer transports its tables.
     #[must_use]
     pub const fn tables(&self) -> Option<TableRegistry> {
         match self {
             Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => Some(*set),
-            Self::OperatorRegistry(_) | Self::Middleware { .. } | Self::EcdsaStakeRegistry(_) => None,
+            Self::OperatorRegistry(_)
+            | Self::Middleware { .. }
+            | Self::EcdsaStakeRegistry(_)
+            | Self::StakeRegistry(_) => None,
         }
+    }
+
+    /// Returns the operator set, with or without tables.
+    #[must_use]
+    pub const fn operator_set(&self) -> Option<TableRegistry> {
+        match self {
+            Self::StakeRegistry(set) => Some(set.contracts()),
+            _ => self.tables(),
+        }
+    }
+}
+
+/// An operator set of EigenLayer, and the `StakeRegistry` that reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StakeSet {
+    pub registry: Address,
+    /// The account or contract that EigenLayer knows as the AVS.
+    pub avs: Address,
+    /// Number of the operator set within the AVS.
+    pub id: u32,
+}
+
+impl StakeSet {
+    /// The `StakeRegistry` has both roles: it names EigenLayer's core contracts, and verifies certificates.
+    #[must_use]
+    pub const fn contracts(self) -> TableRegistry {
+        TableRegistry { registry: self.registry, verifier: self.registry, avs: self.avs, id: self.id }
     }
 }
 

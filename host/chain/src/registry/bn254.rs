@@ -1,6 +1,6 @@
 //! Calls of `OperatorRegistry`. Its points have the encoding of EigenLayer's contracts.
 
-use alloy_primitives::Bytes;
+use alloy_primitives::{Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_aggregation::ContractParts;
 use eigenshift_bls::bn254::{G1, G2};
@@ -36,7 +36,8 @@ pub(super) fn state(reply: abi::operatorStateReturn) -> RegistryState {
         id: OperatorId(operator.id),
         address: operator.operator,
         g1: operator.pubkeyG1.abi_encode().into(),
-        g2: operator.pubkeyG2.abi_encode().into(),
+        // A `StakeRegistry` counts the stake of a member without a key.
+        g2: if operator.pubkeyG2.X == [U256::ZERO; 2] { Bytes::new() } else { operator.pubkeyG2.abi_encode().into() },
         stakes: stakes(operator.stakes),
         table_index: None,
     };

@@ -94,14 +94,20 @@ impl<'a> OperatorSetContracts<'a> {
         let calculator =
             self.query(self.operator_set.registry, abi::getOperatorTableCalculatorCall { set: self.abi_set() }).await?;
         let weights = self.query(calculator, abi::getOperatorWeightsCall { set: self.abi_set(), operator }).await?;
+        let weights = weights.into_iter().map(Stake::from).collect();
+        Ok(RegistrationStatus { weights, table, is_in_table, ..self.core_status(operator).await? })
+    }
+
+    /// Like [`Self::registration_status`], without weights and tables.
+    pub async fn core_status(&self, operator: Address) -> Result<RegistrationStatus, Error> {
         Ok(RegistrationStatus {
             is_operator: self.query(self.delegation, core::isOperatorCall { operator }).await?,
             key: self.registered_key(operator).await?,
             allocations: self.allocations(operator).await?,
             is_member: table::is_member(self.source, &self.operator_set, operator, self.at).await?,
-            weights: weights.into_iter().map(Stake::from).collect(),
-            table,
-            is_in_table,
+            weights: Vec::new(),
+            table: None,
+            is_in_table: None,
         })
     }
 
@@ -189,7 +195,7 @@ impl<'a> OperatorSetContracts<'a> {
                 self.prove_ecdsa_key(operator, &wallet).await
             }
             SecretKey::Bls12381(_) => {
-                Err(Error::InvalidInput("operator tables support only BN254 and ECDSA keys".to_owned()))
+                Err(Error::InvalidInput("operator sets support only BN254 and ECDSA keys".to_owned()))
             }
         }
     }

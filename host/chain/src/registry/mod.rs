@@ -3,7 +3,7 @@
 //! An AVS registers its operators with EigenLayer's middleware, or with this project's registry. The latter has one contract for each
 //! curve: `OperatorRegistry` (BN254) and `OperatorRegistry12381` (BLS12-381).
 //!
-//! An AVS can also use an EigenLayer operator set without the middleware: see [`table`] and [`members`]. Its keys may be
+//! An AVS can also use an EigenLayer operator set without the middleware: see [`members`], and [`snapshots`] or [`table`]. Its keys may be
 //! ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
 //!
 //! [`verify`] checks an encoded proof against a registry of any kind. [`history`] reads the operators of blocks whose
@@ -22,6 +22,7 @@ mod operator_set;
 pub mod permissions;
 mod proof;
 pub mod slashing;
+pub mod snapshots;
 pub mod stake;
 pub mod stake_enrol;
 mod state;
@@ -35,7 +36,7 @@ use alloy_sol_types::{SolCall, sol};
 use eigenshift_aggregation::ContractParts;
 use eigenshift_aggregation::eigenlayer::CheckSignaturesIndices;
 use eigenshift_bls::{ContractKey, Curve, PublicKey, Signature};
-use eigenshift_types::{BlockRef, OperatorSet, Registry, Stake};
+use eigenshift_types::{BlockRef, OperatorSet, Registry, Stake, StakeSet};
 use serde::Deserialize;
 
 pub use self::proof::KeyProof;
@@ -92,7 +93,7 @@ impl ProofForm {
         reference: BlockRef,
     ) -> Result<Self, Error> {
         match registry {
-            Registry::OperatorRegistry(_) => Ok(Self::SignatureParams(curve)),
+            Registry::OperatorRegistry(_) | Registry::StakeRegistry(_) => Ok(Self::SignatureParams(curve)),
             Registry::Middleware { address } => {
                 middleware::indices(chain, address, parts, reference).await.map(Self::Middleware)
             }
@@ -155,12 +156,14 @@ pub async fn answer(
     }
     let numbers = quorums.to_vec();
     let bytes = match (registry, curve) {
-        (Registry::OperatorRegistry(address), Curve::Bn254) => {
-            call_registry(chain, address, &bn254::abi::operatorStateCall { quorums: numbers }, at.hash).await?
-        }
-        (Registry::OperatorRegistry(address), Curve::Bls12381) => {
-            call_registry(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?
-        }
+        (
+            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
+            Curve::Bn254,
+        ) => call_registry(chain, address, &bn254::abi::operatorStateCall { quorums: numbers }, at.hash).await?,
+        (
+            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
+            Curve::Bls12381,
+        ) => call_registry(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?,
         (Registry::Middleware { address }, _) => middleware::read_state(chain, address, numbers, at).await?,
         (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
             return Err(needs_table());
@@ -179,12 +182,14 @@ impl Answer {
     pub fn operators(&self, at: BlockRef) -> Result<OperatorSet, Error> {
         let Self { registry, curve, quorums, bytes } = self;
         match (registry, curve) {
-            (Registry::OperatorRegistry(address), Curve::Bn254) => {
-                bn254::state(decode::<bn254::abi::operatorStateCall>(*address, bytes)?).into_set(quorums, at)
-            }
-            (Registry::OperatorRegistry(address), Curve::Bls12381) => {
-                bls12381::state(decode::<bls12381::abi::operatorStateCall>(*address, bytes)?)?.into_set(quorums, at)
-            }
+            (
+                Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
+                Curve::Bn254,
+            ) => bn254::state(decode::<bn254::abi::operatorStateCall>(*address, bytes)?).into_set(quorums, at),
+            (
+                Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
+                Curve::Bls12381,
+            ) => bls12381::state(decode::<bls12381::abi::operatorStateCall>(*address, bytes)?)?.into_set(quorums, at),
             (Registry::Middleware { .. }, _) => middleware::operators(bytes, quorums, at),
             (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
                 Err(needs_table())
@@ -214,7 +219,9 @@ pub async fn operators(
 #[eigenshift_env::boxed]
 pub async fn is_registered(chain: &dyn Chain, registry: Registry, operator: Address, at: B256) -> Result<bool, Error> {
     match registry {
-        Registry::OperatorRegistry(address) => read(chain, address, &abi::isRegisteredCall { operator }, at).await,
+        Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }) => {
+            read(chain, address, &abi::isRegisteredCall { operator }, at).await
+        }
         Registry::Middleware { address } => {
             let status = read(chain, address, &abi::getOperatorStatusCall { operator }, at).await?;
             Ok(status == REGISTERED)

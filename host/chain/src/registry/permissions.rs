@@ -113,7 +113,7 @@ pub async fn may_sign_joins(
     let head = source.head().await?.block.hash;
     let manager = match source.call(registry.address(), allocationManagerCall {}.abi_encode().into(), head).await {
         // Middleware from before EigenLayer's slashing release has no controller.
-        Err(Error::Reverted(reason)) if reason.is_empty() && registry.tables().is_none() => {
+        Err(Error::Reverted(reason)) if reason.is_empty() && registry.operator_set().is_none() => {
             return Ok(signer == operator);
         }
         output => decode::<allocationManagerCall>(registry.address(), &output?)?,

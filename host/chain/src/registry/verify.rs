@@ -11,7 +11,7 @@ use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_aggregation::{CertificateError, Operators, QuorumStake, check_certificate, contract_parts};
 use eigenshift_bls::Curve;
 use eigenshift_types::{
-    Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain, Stake, TableRegistry,
+    Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain, Stake, StakeSet, TableRegistry,
 };
 
 use super::{MAX_OPERATORS, ProofForm, decode, operators, read};
@@ -97,7 +97,9 @@ impl Proof<'_> {
         }
         let head = chain.head().await?.block;
         let stakes = match self.registry {
-            Registry::OperatorRegistry(address) => self.in_own_registry(chain, address, head).await?,
+            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }) => {
+                self.in_own_registry(chain, address, head).await?
+            }
             Registry::Middleware { .. } => self.in_middleware(chain).await?,
             Registry::OperatorSet(set) => self.in_table(chain, set, VERIFY_BN254, head).await?,
             Registry::EcdsaOperatorSet(set) => self.in_table(chain, set, VERIFY_ECDSA, head).await?,

@@ -103,6 +103,10 @@ pub struct JoinArgs {
     /// File with the password of that key. A new key is encrypted with it. [default: the key is not encrypted]
     #[arg(long, visible_alias = "signing-password", value_name = "FILE")]
     pub(super) bls_password: Option<PathBuf>,
+    /// Use that BLS key although another AVS of this node does, as when a team reuses its operator set. That AVS's section needs
+    /// `share-bls-key = true` too.
+    #[arg(long, requires = "bls_key")]
+    pub(super) share_bls_key: bool,
     /// An existing key file of the account that pays for the AVS's transactions. [default: a new key]
     #[arg(long, value_name = "FILE")]
     pub(super) sender_key: Option<PathBuf>,

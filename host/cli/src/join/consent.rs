@@ -26,7 +26,7 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
     rows("signing key", descriptor.registry_kind.is_ecdsa().then_some("ECDSA, for this AVS only"));
     rows("quorum", quorums.iter().filter(|_| descriptor.registry_kind == RegistryKind::Middleware));
     rows("verifier", descriptor.verifier);
-    rows("operator set", descriptor.verifier.map(|_| descriptor.operator_set));
+    rows("operator set", descriptor.registry_kind.has_operator_set().then_some(descriptor.operator_set));
     rows("EigenLayer AVS", descriptor.eigenlayer_avs);
     rows("member", if args.member.is_empty() { &descriptor.join } else { &args.member });
     match review.cluster {

@@ -94,7 +94,7 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
             "warning: a member does not report `events-only`, so it is left out: add --events-only if the AVS uses it"
         );
     }
-    let set = settings.registry.tables();
+    let set = settings.registry.operator_set();
     let registry_block =
         if let Registry::EcdsaStakeRegistry(registry) = settings.registry { Some(registry.block) } else { None };
     let mut members: Vec<_> = status.members.iter().filter(|member| !member.is_outbound_only()).collect();
@@ -112,7 +112,7 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         registry: settings.registry.address(),
         registry_kind: settings.registry.kind(),
         registry_block,
-        verifier: set.map(|set| set.verifier),
+        verifier: settings.registry.tables().map(|set| set.verifier),
         operator_set: set.map_or(0, |set| set.id),
         eigenlayer_avs: set
             .map(|set| set.avs)

@@ -130,6 +130,12 @@ impl Joining<'_> {
             args.operator
         );
         println!("Once this node has joined, the team's `eigenshift team sync` finds and admits the account, too.");
+        if let Some(account) = block_in_place(|| keys::open_upkeep(self.avs))? {
+            let account = account.address();
+            println!(
+                "upkeep {account}\nThis account refreshes the stake registry. It is refunded, but needs ether to start with."
+            );
+        }
         let contracts = operator.contracts();
         // The node signs responses without these steps, so they do not hold up its start.
         // A wallet gets them together: one by one, each printed command would have the same nonce.

@@ -23,6 +23,7 @@ pub(super) const WALLET: &str = "wallet.json";
 pub(super) const COMPONENT: &str = "plugin.wasm";
 pub(super) const MANIFEST: &str = "avs.toml";
 pub(super) const SENDER_KEY: &str = "sender.key";
+pub(super) const UPKEEP_KEY: &str = "upkeep.key";
 
 /// Returns the name of the file with a new signing key.
 pub(super) const fn signing_key(registry: RegistryKind) -> &'static str {
@@ -99,7 +100,8 @@ impl Folder {
             (&args.bls_key, signing_key(avs.registry_kind), avs.scheme().curve(), &args.bls_password),
             (&args.sender_key, SENDER_KEY, None, &args.sender_password),
         ];
-        for (_, name, curve, password) in wanted.into_iter().filter(|(named, ..)| named.is_none()) {
+        let upkeep = avs.upkeep_key.is_some().then_some((&None, UPKEEP_KEY, None, &args.sender_password));
+        for (_, name, curve, password) in wanted.into_iter().chain(upkeep).filter(|(named, ..)| named.is_none()) {
             let path = self.path.join(name);
             if path.symlink_metadata().is_ok() {
                 println!("kept {}", path.display());

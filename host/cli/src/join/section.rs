@@ -11,6 +11,7 @@ use eigenshift_service::config::edit::{Document, path_value, section_text};
 use eigenshift_service::config::{AvsConfig, NodeConfig};
 use eigenshift_service::join::{JoinError, Review};
 use eigenshift_types::Address;
+use eigenshift_types::RegistryKind;
 use serde::Deserialize;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, Value, value};
 
@@ -102,7 +103,15 @@ impl Section {
         for (key, name) in own_files {
             table.insert(key, value(folder.configured(name)?));
         }
+        let needs_upkeep = descriptor.registry_kind == RegistryKind::StakeRegistry;
+        if needs_upkeep {
+            table.insert("upkeep-key", value(folder.configured(files::UPKEEP_KEY)?));
+        }
+        if args.share_bls_key {
+            table.insert("share-bls-key", value(true));
+        }
         let named_files = [
+            ("upkeep-password", args.sender_password.as_deref().filter(|_| needs_upkeep)),
             (key_name, args.bls_key.as_deref()),
             (password_name, args.bls_password.as_deref()),
             ("sender-key", args.sender_key.as_deref()),

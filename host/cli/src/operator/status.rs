@@ -2,6 +2,7 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::development::Key;
+use eigenshift_chain::registry::snapshots::State;
 use eigenshift_service::operator::{Operator, is_foreign_socket};
 use eigenshift_service::{ServiceError, keys};
 use eigenshift_types::{Amount, RegistryKind, TableRegistry};
@@ -27,10 +28,11 @@ async fn show_stake_registry(operator: &Operator) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Shows the operator's registration with an operator set, and its entry in the newest operator table.
+/// Shows the operator's registration with an operator set, and the stake that counts.
 async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<(), CliError> {
     let contracts = operator.set_contracts(set).await?;
-    let registration_status = contracts.registration_status(&operator.chain, operator.wallet.address()).await?;
+    let account = operator.wallet.address();
+    let registration_status = contracts.core_status(account).await?;
     say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
     let key = if operator.avs.registry_kind.is_ecdsa() { "signing key" } else { "BLS key" };
     say(&format!("{key} registered  {}", yes_no(registration_status.key.is_some())));
@@ -44,6 +46,12 @@ async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<()
         say(&format!("allocated of {}  {} %{pending}", part.strategy, percent(part.magnitude.into())));
     }
     say(&format!("member of operator set {}  {}", set.id, yes_no(registration_status.is_member)));
+    if operator.avs.registry_kind == RegistryKind::StakeRegistry {
+        let standing = State::read(&operator.chain, set.registry).await?.standing(&operator.chain, account).await?;
+        say(&format!("slashable shares  {}\ncounted shares  {}", standing.slashable, standing.counted));
+        return Ok(());
+    }
+    let registration_status = contracts.registration_status(&operator.chain, account).await?;
     let weights: Vec<String> = registration_status.weights.iter().map(ToString::to_string).collect();
     say(&format!("weight in the next operator table  {}", weights.join(", ")));
     let Some(table) = &registration_status.table else {
@@ -114,7 +122,7 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     if operator.avs.registry_kind == RegistryKind::EcdsaStakeRegistry {
         show_stake_registry(operator).await?;
     }
-    if let Some(set) = operator.avs.registry().tables() {
+    if let Some(set) = operator.avs.registry().operator_set() {
         show_operator_set(operator, set).await?;
     }
     let mut missing = Vec::new();

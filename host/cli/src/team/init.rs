@@ -12,7 +12,7 @@ use eigenshift_env::files::file_error;
 use eigenshift_release::Source;
 use eigenshift_team::TeamError;
 use eigenshift_team::file::draft::Draft;
-use eigenshift_types::AvsId;
+use eigenshift_types::{Amount, AvsId, RegistryKind};
 use toml::{Table, Value};
 
 use super::input;
@@ -47,6 +47,9 @@ pub(crate) struct InitArgs {
     /// Confirm that a share of each strategy has the same value, because stake is added up without prices.
     #[arg(long)]
     equal_shares: bool,
+    /// The least total stake with which the AVS answers, in shares. `ether` stands for 10^18 of them.
+    #[arg(long, value_name = "AMOUNT")]
+    min_stake: Option<String>,
     /// The account that may slash operators, or `none`.
     #[arg(long, value_name = "ADDRESS", value_parser = slasher)]
     slasher: Option<String>,
@@ -111,6 +114,13 @@ const STRATEGIES: Question = Question {
     what: "the list of strategies' addresses",
     shape: Shape::List,
     problem: address_problem,
+};
+const MIN_STAKE: Question = Question {
+    key: "eigenlayer.min-stake",
+    flag: "--min-stake",
+    what: "the least total stake in shares (such as 100 ether)",
+    shape: Shape::One,
+    problem: |text| text.parse::<Amount>().err().map(|error| error.to_string()),
 };
 const SLASHER: Question = Question {
     key: "eigenlayer.slasher",
@@ -194,6 +204,9 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     CHANNEL.fill(&mut draft, args.channel.as_slice())?;
     if draft.get("eigenlayer").is_some() {
         STRATEGIES.fill(&mut draft, &args.strategy)?;
+        if draft.get("registry-kind").and_then(Value::as_str) == Some(RegistryKind::StakeRegistry.name()) {
+            MIN_STAKE.fill(&mut draft, args.min_stake.as_slice())?;
+        }
         SLASHER.fill(&mut draft, args.slasher.as_slice())?;
         METADATA.fill(&mut draft, args.metadata_url.as_slice())?;
     }
@@ -203,7 +216,7 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     OPERATORS.fill(&mut draft, &args.operator)?;
 
     let file = draft.write(Path::new(LAUNCH_FILE))?;
-    if file.eigenlayer.is_some() {
+    if file.registry_kind.has_tables() {
         eprintln!("{}", eigenshift_team::launch::SHUTDOWN_NOTICE);
     }
     let command = format!("eigenshift team launch {LAUNCH_FILE} {}", endpoints(&file));

@@ -35,7 +35,7 @@ pub(crate) struct EjectArgs {
     /// Stop refunding this account too, besides the operators' senders in the launch file and its lock. May be repeated.
     #[arg(long = "sender", value_name = "ADDRESS", value_parser = Address::from_text)]
     senders: Vec<Address>,
-    /// Wait for the next operator table, which can take days, and finish the ejection.
+    /// With operator tables: wait for the next one, which can take days, and finish the ejection.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

@@ -63,6 +63,13 @@ fn contracts(facts: &Facts) -> Vec<String> {
     if has_tables {
         rows.push(("table", facts.table.map_or_else(|| "none".to_owned(), table)));
     }
+    if let Some(state) = &facts.stake {
+        let left = rough_duration(state.seconds_left());
+        rows.push((
+            "stake",
+            format!("{} shares for {left}, and {} for refunds", state.total, eigenshift_types::Amount(state.balance)),
+        ));
+    }
     rows.into_iter().map(|(label, text)| format!("{label:<10} {text}")).collect()
 }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 31] = [
+const ORDER: [&str; 32] = [
     "types",
     "config",
     "env",
@@ -42,6 +42,7 @@ const ORDER: [&str; 31] = [
     "team",
     "relay",
     "build",
+    "eigenlayer-code",
     "eigenlayer",
     "devkit",
     "cli",

@@ -1,8 +1,6 @@
 //! EigenLayer's own contracts for the demo. The demo reads their bytecode from files: the licence allows tests, but not
 //! shipping it in this program.
 
-use std::path::Path;
-
 use alloy_sol_types::SolValue;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_eigenlayer::code::Deployer;
@@ -22,12 +20,6 @@ const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaT
 
 /// Tokens that each operator deposits.
 const DEPOSIT: u128 = 1_000;
-
-/// Reads the file that `EIGENSHIFT_EIGENLAYER` names.
-pub(crate) fn read_contracts() -> Result<Contracts, Error> {
-    let path = std::env::var_os("EIGENSHIFT_EIGENLAYER").ok_or(Error::NoEigenLayer)?;
-    Ok(Contracts::read(Path::new(&path))?)
-}
 
 /// Deploys EigenLayer's core, the registry of an AVS, and the price oracle. The operators register themselves.
 pub(super) async fn deploy(

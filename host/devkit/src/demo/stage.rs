@@ -131,7 +131,7 @@ impl Stage {
             (Some(folder), true) => read(&folder, "price-oracle-live")?,
         };
         let bundle = if args.batch { batch::enable(bundle) } else { bundle };
-        let codes = args.eigenlayer.then(eigenlayer::read_contracts).transpose()?;
+        let codes = if args.eigenlayer { Some(crate::download::contracts(false).await?) } else { None };
         let env = Env::real();
         let owner = Wallet::random(&env)?;
         let operators = (0..args.operators).map(|_| OperatorKeys::generate(&env, args.scheme.into()));

@@ -18,14 +18,15 @@ mod stage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use alloy_primitives::Address;
+use alloy_primitives::{Address, U256};
 use clap::Args;
 use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, development_wallet};
-use eigenshift_chain::{EmbeddedChain, EmbeddedOptions, RpcUrl, Wallet};
+use eigenshift_chain::{EmbeddedChain, EmbeddedOptions, RpcUrl, TransactionRequest, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_io_error;
 use eigenshift_env::real::termination;
 use eigenshift_node::local::setup;
+use eigenshift_types::RegistryKind;
 use futures::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
@@ -38,14 +39,15 @@ use crate::author::contract::{Contract, Names, Phase, sender};
 use crate::author::project::Project;
 use crate::author::{self, AuthorError};
 use crate::cluster::embedded_options;
-use crate::demo::eigenlayer::read_contracts;
 use crate::dev::endpoint;
 use crate::rehearsal::{Rehearsal, RehearseArgs};
-use crate::{Error, note};
+use crate::{Error, download, note};
 
 const CHAIN_ID: u32 = 31_337;
 /// The fewest equal operators that tolerate one failure at the default threshold.
 const OPERATORS: u8 = 4;
+/// One ether.
+const UPKEEP_WEI: u64 = 1_000_000_000_000_000_000;
 const BLOCK_INTERVAL: Duration = Duration::from_millis(500);
 /// More than a day, the default response window: an open question needs the state of its block.
 const HISTORY_BLOCKS: u64 = 200_000;
@@ -132,8 +134,11 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     let chain = start_chain(&env, &operators, team.address(), &faucet, factory).await?;
     let address = endpoint::serve(&env, chain.clone(), endpoint::PORT, None).await?;
     let rpc = format!("http://{address}");
-    let rehearsal =
-        if file.text("registry-kind").ends_with("operator-set") { rehearse(&rpc, faucet).await? } else { None };
+    let kinds = [RegistryKind::StakeRegistry, RegistryKind::OperatorSet, RegistryKind::EcdsaOperatorSet];
+    let rehearsal = match kinds.into_iter().find(|kind| kind.name() == file.text("registry-kind")) {
+        Some(kind) => rehearse(&rpc, kind, faucet).await?,
+        None => None,
+    };
     let id = file.text("id").to_owned();
     let mut network = Network { env, folder: dir.display().to_string(), id, chain, rpc, channel, rehearsal, team };
 
@@ -159,6 +164,9 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     let page = nodes.first().map(|node| node.url.clone()).unwrap_or_default();
     network.publish(&page, &contract).await?;
     network.play_eigenlayer().await?;
+    if network.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.kind() == RegistryKind::StakeRegistry) {
+        network.count_stake().await?;
+    }
     // Only now, so that the setup is the same for every project.
     network.chain.set_fork(fork).await?;
     println!("gas prices of {fork:?}");
@@ -202,9 +210,9 @@ async fn start_chain(
     Ok(chain)
 }
 
-/// Deploys EigenLayer's contracts, if the user has them.
-async fn rehearse(rpc: &str, faucet: Wallet) -> Result<Option<Rehearsal>, Error> {
-    let contracts = match block_in_place(read_contracts) {
+/// Deploys EigenLayer's contracts, if the user has them or agrees to their download.
+async fn rehearse(rpc: &str, kind: RegistryKind, faucet: Wallet) -> Result<Option<Rehearsal>, Error> {
+    let contracts = match download::contracts(false).await {
         Err(Error::NoEigenLayer) => {
             note("EIGENSHIFT_EIGENLAYER is not set, so `operator-registry` stands in for the operator set");
             return Ok(None);
@@ -213,7 +221,7 @@ async fn rehearse(rpc: &str, faucet: Wallet) -> Result<Option<Rehearsal>, Error>
     };
     println!("deploying EigenLayer's contracts");
     let rpc: RpcUrl = rpc.parse()?;
-    Rehearsal::deploy(&rpc, &contracts, Some(faucet)).await.map(Some)
+    Rehearsal::deploy(&rpc, &contracts, kind, Some(faucet)).await.map(Some)
 }
 
 impl Network {
@@ -229,6 +237,24 @@ impl Network {
     async fn run(&self, args: &[&str]) -> Result<Process, LocalnetError> {
         let mut process = Process::start(&self.folder, args, Path::new(&self.path("command.log")))?;
         if process.wait(&self.env).await?.success() { Ok(process) } else { Err(process.failure()) }
+    }
+
+    /// Refreshes the stake registry before any node can, so that all stake counts from the first question on. Then funds their upkeep.
+    async fn count_stake(&self) -> Result<(), Error> {
+        let descriptor = self.descriptor();
+        let key = self.path("team.key");
+        self.run(&["registry", "refresh", "--for", &descriptor, "--rpc", &self.rpc, "--key", &key, "--yes"]).await?;
+        for number in 1..=OPERATORS {
+            let key = self.path(&format!("node-{number}/{}.avs/upkeep.key", self.id));
+            let account = self.run(&["keys", "show", &key]).await?.value("address ")?;
+            let transfer = TransactionRequest {
+                to: account.parse().ok(),
+                value: U256::from(UPKEEP_WEI),
+                ..TransactionRequest::default()
+            };
+            setup(&self.chain, &self.env, &self.team).run(&transfer).await?;
+        }
+        Ok(())
     }
 
     async fn play_eigenlayer(&mut self) -> Result<(), Error> {
@@ -259,8 +285,7 @@ impl Network {
     /// Deploys the contracts, and publishes the first release. Returns the address of the team's contract.
     async fn launch(&self, file: LaunchFile, operators: &[Operator], project: &str) -> Result<String, Error> {
         let team = &self.team;
-        let is_ecdsa = file.text("registry-kind") == "ecdsa-operator-set";
-        let eigenlayer = self.rehearsal.as_ref().map(|rehearsal| rehearsal.launch_section(is_ecdsa));
+        let eigenlayer = self.rehearsal.as_ref().map(Rehearsal::launch_section);
         let text = file.localize(team.address(), &self.channel, operators, eigenlayer.as_deref());
         let path = self.path("launch.toml");
         let key = self.path("team.key");

@@ -9,10 +9,9 @@ use tokio::task::block_in_place;
 
 use super::operator::Operator;
 use super::{BLOCK_INTERVAL, CHAIN_ID, LocalnetError, OPERATORS, folder, registry, start_chain};
-use crate::Error;
-use crate::demo::eigenlayer::read_contracts;
 use crate::dev::endpoint;
 use crate::rehearsal::{Rehearsal, RehearseArgs};
+use crate::{Error, download};
 
 const VARIABLES: &str = "env";
 const NETWORK: &str = "network.toml";
@@ -26,7 +25,7 @@ fn operator_key(number: u8) -> String {
 
 pub(super) async fn serve(args: &RehearseArgs, factory: Address) -> Result<(), Error> {
     let env = Env::real();
-    let contracts = block_in_place(read_contracts)?;
+    let contracts = download::contracts(args.yes).await?;
     let dir: &Path = &args.dir;
     let mut files: Vec<String> = (1..=OPERATORS).map(operator_key).collect();
     files.extend([VARIABLES, NETWORK, TEAM_KEY].map(str::to_owned));
@@ -40,10 +39,10 @@ pub(super) async fn serve(args: &RehearseArgs, factory: Address) -> Result<(), E
     let channel = registry::start(&env, None).await.map_err(LocalnetError::System)?;
     println!("deploying EigenLayer's contracts");
     let url: RpcUrl = rpc.parse()?;
-    let mut rehearsal = Rehearsal::deploy(&url, &contracts, Some(faucet)).await?;
+    let mut rehearsal = Rehearsal::deploy(&url, &contracts, args.kind(), Some(faucet)).await?;
 
-    let kind = if args.ecdsa { "ecdsa-operator-set" } else { "operator-set" };
-    let section = rehearsal.launch_section(args.ecdsa);
+    let kind = args.kind().name();
+    let section = rehearsal.launch_section();
     let network = format!("chain-id = {CHAIN_ID}\nregistry-kind = \"{kind}\"\n\n{}", section.trim_end());
     let mut variables = format!(
         "export ETH_RPC_URL={rpc}\nexport CHANNEL={channel}\nexport JOIN_FLAGS={JOIN_FLAGS}\nexport OWNER={}",

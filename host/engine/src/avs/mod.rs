@@ -84,7 +84,7 @@ use crate::results::reader::ResultReader;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::shared_map::MapKeeper;
-use crate::status::ChannelStatus;
+use crate::status::{ChannelStatus, UpkeepStatus};
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::create::TaskCreator;
 use crate::tasks::observe::service::ObservationService;
@@ -124,6 +124,7 @@ pub struct AvsHandle {
     backlog: Arc<Backlog>,
     shared_map: Arc<MapKeeper>,
     channel: Arc<Mutex<Option<ChannelStatus>>>,
+    upkeep: Arc<Mutex<UpkeepStatus>>,
     /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     payloads: Arc<repeats::Payloads>,
@@ -134,6 +135,7 @@ pub struct AvsHandle {
 eigenshift_env::thread_safe!(
     AvsHandle: ctx, operator, filters, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence,
     times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map, payloads,
+    upkeep,
 );
 
 impl AvsHandle {
@@ -236,6 +238,16 @@ impl AvsHandle {
     pub fn trust_changed(&self, publishers: Publishers, first_bundle: Option<B256>) {
         self.operator.set_publishers(publishers.accounts, Some(publishers.threshold), first_bundle);
         self.bundles.retry();
+    }
+
+    /// Sets the state of the stake registry, which the metrics and the warnings show. The engine does not refresh it.
+    pub fn set_upkeep(&self, status: UpkeepStatus) {
+        *self.upkeep.lock() = status;
+    }
+
+    #[must_use]
+    pub fn upkeep(&self) -> UpkeepStatus {
+        self.upkeep.lock().clone()
     }
 
     /// Sets the state of the release channel, which the status and the warnings show. The engine does not follow the channel itself.

@@ -87,6 +87,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         queue: Arc::new(Queue::new(ctx.clone(), health.clone())),
         backlog: Arc::new(Backlog::new(audit.clone())),
         channel: Arc::default(),
+        upkeep: Arc::default(),
         shared_map: Arc::new(MapKeeper::new(ctx.clone())),
         rotations: Arc::default(),
         payloads: Arc::new(super::repeats::Payloads::new(options.file(env, "payloads.json"))),

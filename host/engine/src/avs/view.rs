@@ -96,6 +96,7 @@ impl AvsHandle {
             .chain(self.queue.pruned_logs_warning())
             .chain(self.tally().iter().flat_map(TallyStatus::warnings))
             .chain(channel)
+            .chain(self.upkeep().warnings)
             .chain(revoked)
             .chain(restored_copy::warning(&self.ctx))
             .chain(terms::status(&self.ctx).warnings)

@@ -139,8 +139,8 @@ pub struct ClusterConfig {
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
     /// Version of the replicated state machine's rules. A new cluster needs at least 7. Members ignore this key.
-    /// Default: `7`, the newest.
-    /// Example: `ledger-version = 7`
+    /// Default: `8`, the newest.
+    /// Example: `ledger-version = 8`
     ledger_version: Option<LedgerVersion>,
 }
 

@@ -14,7 +14,7 @@ use eigenshift_node::Publishers;
 use eigenshift_plugin::{CompileLimits, HostBudget, Manifest, files};
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{
-    Address, Amount, Bundle, NodeId, Registry, RegistryKind, Service, StakeRegistry, TableRegistry,
+    Address, Amount, Bundle, NodeId, Registry, RegistryKind, Service, StakeRegistry, StakeSet, TableRegistry,
 };
 use serde::{Deserialize, Deserializer, de};
 
@@ -137,6 +137,7 @@ impl AvsConfig {
         let keys = [
             (self.operator_key.as_ref(), &self.operator_password),
             (self.sender_key.as_ref(), &self.sender_password),
+            (self.upkeep_key.as_ref(), &self.upkeep_password),
             (self.bls_key.as_ref(), &self.bls_password),
             (self.signing_key.as_ref(), &self.signing_password),
         ];
@@ -176,6 +177,9 @@ impl AvsConfig {
             RegistryKind::Middleware => Registry::Middleware { address },
             RegistryKind::OperatorSet => Registry::OperatorSet(set),
             RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
+            RegistryKind::StakeRegistry => {
+                Registry::StakeRegistry(StakeSet { registry: address, avs: set.avs, id: set.id })
+            }
             RegistryKind::EcdsaStakeRegistry => {
                 Registry::EcdsaStakeRegistry(StakeRegistry { address, block: self.registry_block.unwrap_or_default() })
             }

@@ -81,6 +81,8 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
             &mut avs.operator_key,
             &mut avs.operator_join,
             &mut avs.sender_key,
+            &mut avs.upkeep_key,
+            &mut avs.upkeep_password,
             &mut avs.bls_key,
             &mut avs.signing_key,
         ];

@@ -140,11 +140,11 @@ const REFUSED: &[(&str, &str)] = &[
     ("retention = -1", "line N (avs[0].cluster.retention): write a non-negative number"),
     (
         "ledger-version = 1",
-        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 7: write one of them, or delete this line",
+        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 8: write one of them, or delete this line",
     ),
     (
         "ledger-version = 8",
-        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 7: write one of them, or delete this line",
+        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 8: write one of them, or delete this line",
     ),
     ("thresholds = [\"67%\"]", "line N (avs[0].cluster.thresholds[0]): write a whole number"),
     ("thresholds = [6700]", "line N (avs[0].cluster.thresholds[0]): write a smaller number"),

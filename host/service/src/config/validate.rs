@@ -254,6 +254,8 @@ fn form_errors(text: &str, config: &Config) -> Vec<String> {
             ("operator-join", &avs.operator_join),
             ("sender-key", &avs.sender_key),
             ("sender-password", &avs.sender_password),
+            ("upkeep-key", &avs.upkeep_key),
+            ("upkeep-password", &avs.upkeep_password),
             ("bls-key", &avs.bls_key),
             ("bls-password", &avs.bls_password),
             ("signing-key", &avs.signing_key),
@@ -443,20 +445,30 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     if avs.allocate.is_some_and(|percent| !(1..=100).contains(&percent)) {
         found.push("allocate: give 1 to 100 percent".to_owned());
     }
-    let is_operator_set = avs.registry_kind.has_tables();
-    if is_operator_set && avs.verifier.is_none() {
+    let has_tables = avs.registry_kind.has_tables();
+    let lacks_set = !avs.registry_kind.has_operator_set();
+    if has_tables && avs.verifier.is_none() {
         found.push("registry-kind: operator-set needs the key verifier".to_owned());
     }
     let operator_set_keys = [
-        ("verifier", avs.verifier.is_some()),
-        ("operator-set", avs.operator_set != 0),
-        ("eigenlayer-avs", avs.eigenlayer_avs.is_some() && avs.registry_kind != RegistryKind::EcdsaStakeRegistry),
-        ("rewards-coordinator", avs.rewards_coordinator.is_some()),
-        ("source-rpc", avs.source_rpc.is_some()),
-        ("allocate", avs.allocate.is_some()),
+        ("verifier", !has_tables && avs.verifier.is_some()),
+        ("operator-set", lacks_set && avs.operator_set != 0),
+        (
+            "eigenlayer-avs",
+            lacks_set && avs.eigenlayer_avs.is_some() && avs.registry_kind != RegistryKind::EcdsaStakeRegistry,
+        ),
+        ("rewards-coordinator", lacks_set && avs.rewards_coordinator.is_some()),
+        ("source-rpc", !has_tables && avs.source_rpc.is_some()),
+        ("allocate", lacks_set && avs.allocate.is_some()),
     ];
-    for (key, _) in operator_set_keys.iter().filter(|(_, is_given)| *is_given && !is_operator_set) {
+    for (key, _) in operator_set_keys.iter().filter(|(_, is_misplaced)| *is_misplaced) {
         found.push(format!("{key}: it needs registry-kind = \"operator-set\""));
+    }
+    if avs.upkeep_key.is_some() && avs.registry_kind != RegistryKind::StakeRegistry {
+        found.push("upkeep-key: it needs registry-kind = \"stake-registry\"".to_owned());
+    }
+    if avs.upkeep_key.is_none() && (avs.upkeep_password.is_some() || avs.max_upkeep_per_day.is_some()) {
+        found.push("upkeep-key: upkeep-password and max-upkeep-per-day need it".to_owned());
     }
     if avs.registry_kind.is_ecdsa() && avs.curve != Curve::default() {
         found.push("curve: it applies only to BLS keys; delete this line".to_owned());

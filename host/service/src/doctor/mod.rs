@@ -17,6 +17,7 @@ mod plugin;
 mod scheme;
 mod sources;
 mod tables;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -198,6 +199,10 @@ async fn check_avs(
             }
             for finding in tables::check(&operator).await {
                 report.add(&label("tables"), finding);
+            }
+            let findings = upkeep::check(&operator, files.upkeep.as_ref().map(|account| account.address())).await;
+            for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
+                report.add(&label("upkeep"), finding);
             }
             if let Some(finding) = permissions::check_slashing(&operator).await {
                 report.add(&label("slashing"), finding);

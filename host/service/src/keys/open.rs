@@ -90,6 +90,13 @@ pub fn open_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError>
     Ok(Some(Arc::new(wallet)))
 }
 
+/// Returns the account that keeps the stake registry fresh, if the configuration names one. Blocks.
+pub fn open_upkeep(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError> {
+    let Some(path) = &avs.upkeep_key else { return Ok(None) };
+    let wallet = account(path, Password::Configured { key: "upkeep-password", file: avs.upkeep_password.as_deref() })?;
+    Ok(Some(Arc::new(wallet)))
+}
+
 #[cfg(test)]
 mod tests {
     use eigenshift_bls::Curve;

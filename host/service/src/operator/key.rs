@@ -55,6 +55,9 @@ impl Operator {
                     SigningKey::Remote(signer) => contracts.prove_ecdsa_key(account, signer.as_ref()).await?,
                 })
             }
+            Registry::StakeRegistry(set) => {
+                Ok(self.set_contracts(set.contracts()).await?.prove_key(account, key.secret()?).await?)
+            }
             Registry::Middleware { .. } => {
                 let coordinator = self.coordinator().await?;
                 Ok(coordinator.prove_key(account, key.secret()?).await?)

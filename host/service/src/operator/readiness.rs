@@ -4,11 +4,12 @@ use alloy_sol_types::{SolCall, sol};
 use eigenshift_chain::development::{self, Key, KnownKey};
 use eigenshift_chain::registry::enrol::QuorumStatus;
 use eigenshift_chain::registry::members::RegistrationStatus;
+use eigenshift_chain::registry::snapshots::State;
 use eigenshift_chain::{Chain, registry};
 use eigenshift_ledger::settings::Settings;
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
-use eigenshift_types::{Address, Amount, Registry, Stake, U256};
+use eigenshift_types::{Address, Amount, Registry, Stake, U256, duration};
 
 use super::{Operator, sorted};
 use crate::ServiceError;
@@ -51,6 +52,13 @@ pub enum Shortfall {
     )]
     NotInTable,
     #[error(
+        "the operator's stake does not count yet: a running node refreshes the stake registry within minutes, and the stake counts after \
+         a warm-up of {0}"
+    )]
+    NotCounted(String),
+    #[error("the operator's stake is warming up in the stake registry: it counts in {0}")]
+    WarmingUp(String),
+    #[error(
         "the sender {sender} has {balance}, and one transaction needs about {needed} at the current fees: send it ether"
     )]
     LowBalance { sender: Address, balance: Amount, needed: Amount },
@@ -77,14 +85,18 @@ fn quorum_shortfall(quorum: &QuorumStatus) -> Option<Shortfall> {
     (quorum.is_member && quorum.stake < minimum).then_some(shortfall)
 }
 
+fn no_weight(status: &RegistrationStatus) -> Shortfall {
+    let pending = status.allocations.iter().filter(|part| part.pending > 0).map(|part| part.effect_block).min();
+    pending.map_or(Shortfall::NoWeight, Shortfall::PendingAllocation)
+}
+
 /// `now` is the timestamp of the newest block on the AVS's chain.
 fn operator_set_shortfall(status: &RegistrationStatus, now: u64) -> Option<Shortfall> {
     if !status.is_member {
         return None;
     }
     if !has_stake(&status.weights) {
-        let pending = status.allocations.iter().filter(|part| part.pending > 0).map(|part| part.effect_block).min();
-        return Some(pending.map_or(Shortfall::NoWeight, Shortfall::PendingAllocation));
+        return Some(no_weight(status));
     }
     let is_valid = status.table.as_ref().is_some_and(|table| !table.is_disabled && !table.is_stale(now));
     (!is_valid || status.is_in_table == Some(false)).then_some(Shortfall::NotInTable)
@@ -132,6 +144,18 @@ impl Operator {
             Registry::Middleware { .. } => {
                 let status = self.coordinator().await?.registration_status(account, &self.quorums).await?;
                 Ok(status.quorums.iter().find_map(quorum_shortfall))
+            }
+            Registry::StakeRegistry(set) => {
+                let status = self.set_contracts(set.contracts()).await?.core_status(account).await?;
+                let state = State::read(&self.chain, set.registry).await?;
+                let standing = state.standing(&self.chain, account).await?;
+                let text = |seconds: u64| duration::text(seconds.saturating_mul(1000));
+                Ok(match standing.warm_at.map(|time| time.saturating_sub(state.head.timestamp)) {
+                    _ if !status.is_member || standing.counted > 0 => None,
+                    _ if standing.slashable == 0 => Some(no_weight(&status)),
+                    Some(seconds) => Some(Shortfall::WarmingUp(text(seconds.max(1).next_multiple_of(60)))),
+                    None => Some(Shortfall::NotCounted(text(state.terms.warmUp.into()))),
+                })
             }
             Registry::EcdsaStakeRegistry(_) => Ok(super::stake_registry::shortfall(&self.stake_status().await?)),
             Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {

@@ -29,7 +29,7 @@ pub async fn risks(env: &Env, avs: &AvsConfig) -> Result<Risks, ServiceError> {
 }
 
 pub(super) async fn read_slashing(source: &EthereumChain, avs: &AvsConfig) -> Result<Option<Slashing>, Error> {
-    let Some(set) = avs.registry().tables() else { return Ok(None) };
+    let Some(set) = avs.registry().operator_set() else { return Ok(None) };
     let head = source.head().await?.block.hash;
     Slashing::read(source, set, head).await.map(Some)
 }

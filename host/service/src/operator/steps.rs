@@ -78,14 +78,14 @@ impl Operator {
         metadata_url: &str,
     ) -> Result<Option<(&'static str, TransactionRequest)>, ServiceError> {
         let account = self.wallet.address();
+        if let Some(set) = self.avs.registry().operator_set() {
+            let steps = self.operator_set_steps(set, metadata_url, false).await?;
+            return Ok(steps.into_iter().next().map(|step| (step.what, step.request)));
+        }
         match self.avs.registry() {
             Registry::OperatorRegistry(_) => return self.own_registry_step().await,
-            Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
-                let steps = self.operator_set_steps(set, metadata_url, false).await?;
-                return Ok(steps.into_iter().next().map(|step| (step.what, step.request)));
-            }
             Registry::EcdsaStakeRegistry(_) => return self.stake_registry_step(metadata_url).await,
-            Registry::Middleware { .. } => {}
+            _ => {}
         }
         let url = self.public_url()?;
         let coordinator = self.coordinator().await?;
@@ -110,7 +110,7 @@ impl Operator {
 
     /// Returns the next step. If `is_batch`, also the later steps that can succeed in the same transaction.
     pub(super) async fn next_steps(&self, metadata_url: &str, is_batch: bool) -> Result<Vec<Step>, ServiceError> {
-        if let Some(set) = self.avs.registry().tables() {
+        if let Some(set) = self.avs.registry().operator_set() {
             return self.operator_set_steps(set, metadata_url, is_batch).await;
         }
         Ok(Vec::from_iter(self.next_step(metadata_url).await?.map(|(what, request)| Step::new(what, request))))
@@ -160,7 +160,7 @@ impl Operator {
         Ok(contracts)
     }
 
-    /// Does the same as `next_steps` for an operator set. Once all steps are done, the next operator table includes the operator.
+    /// Does the same as `next_steps` for an operator set.
     async fn operator_set_steps(
         &self,
         set: TableRegistry,
@@ -169,7 +169,7 @@ impl Operator {
     ) -> Result<Vec<Step>, ServiceError> {
         let contracts = self.set_contracts(set).await?;
         let account = self.wallet.address();
-        let status = contracts.registration_status(&self.chain, account).await?;
+        let status = contracts.core_status(account).await?;
         self.check_key(status.key)?;
         let mut steps = Vec::new();
         if !status.is_operator {
@@ -245,6 +245,13 @@ impl Operator {
 
     /// Returns the transaction with which the operator leaves its quorums. Returns `None` if it is in none of them.
     pub async fn deregister_request(&self) -> Result<Option<TransactionRequest>, ServiceError> {
+        if let Some(set) = self.avs.registry().operator_set() {
+            let contracts = self.set_contracts(set).await?;
+            let account = self.wallet.address();
+            let head = self.source.head().await?.block.hash;
+            let is_member = registry::is_registered(&self.source, self.avs.registry(), account, head).await?;
+            return Ok(is_member.then(|| contracts.leave(account)));
+        }
         match self.avs.registry() {
             Registry::OperatorRegistry(address) => {
                 return Ok(Some(TransactionRequest::call(address, registry::deregister_calldata())));
@@ -253,14 +260,7 @@ impl Operator {
                 let is_registered = self.stake_status().await?.is_registered;
                 return Ok(Some(self.stake_contracts().await?.deregister()).filter(|_| is_registered));
             }
-            Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
-                let contracts = self.set_contracts(set).await?;
-                let account = self.wallet.address();
-                let head = self.source.head().await?.block.hash;
-                let is_member = registry::is_registered(&self.source, self.avs.registry(), account, head).await?;
-                return Ok(is_member.then(|| contracts.leave(account)));
-            }
-            Registry::Middleware { .. } => {}
+            _ => {}
         }
         let coordinator = self.coordinator().await?;
         let account = self.wallet.address();

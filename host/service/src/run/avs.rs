@@ -12,6 +12,7 @@ use eigenshift_engine::avs::confirmations::for_contract;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::logic::base::Binding;
 use eigenshift_engine::settings::ContractTerms;
+use eigenshift_env::json_file::JsonFile;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
     AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Publishers, Source,
@@ -19,7 +20,7 @@ use eigenshift_node::{
 };
 use eigenshift_plugin::egress::{Host, Target};
 use eigenshift_plugin::{Manifest, TenantLimits, TenantOptions};
-use eigenshift_types::AvsId;
+use eigenshift_types::{AvsId, RegistryKind, U256};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -28,6 +29,7 @@ use super::{secrets, start_block};
 use crate::block_time::BlockTime;
 use crate::config::{self, AvsConfig, has_run, provided};
 use crate::operator::{Operator, OperatorKey, log_progress, sorted};
+use crate::upkeep::{DEFAULT_LIMIT_WEI, Upkeep};
 use crate::{ServiceError, source_chains};
 
 /// What all AVSs of the node share.
@@ -48,6 +50,7 @@ pub(super) struct SharedContext {
     pub(super) registering: Arc<tokio::sync::Mutex<()>>,
     /// Tells [`crate::channel::follow_all`] of each AVS that starts, or whose configuration is reread.
     pub(super) starts: mpsc::UnboundedSender<AvsConfig>,
+    pub(super) upkeeps: mpsc::UnboundedSender<Upkeep>,
 }
 
 /// Returns the hosts of the node's URLs. They are deduplicated, because they are resolved for every HTTP request that a plugin sends.
@@ -196,6 +199,7 @@ async fn avs_options(
 pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsSetup, NodeError> {
     let authorization = files.authorization.clone();
     let retired_keys: Vec<BlsKey> = files.retired_keys.iter().cloned().map(BlsKey::from).collect();
+    let upkeep_account = files.upkeep.clone();
     let mut setup = AvsSetup::new(avs_options(avs, files, shared).await?);
     setup.statement = authorization;
     setup.retired_keys = retired_keys;
@@ -220,6 +224,18 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.source_chains = source_chains::connect(avs, &shared.endpoints, &shared.env).await?;
     // Sending fails only while the node shuts down.
     let _ = shared.starts.send(avs.clone());
+    if avs.registry_kind == RegistryKind::StakeRegistry {
+        let path = shared.data_dir.join("avs").join(avs.id.as_str()).join("upkeep.json");
+        let _ = shared.upkeeps.send(Upkeep {
+            avs: avs.id.clone(),
+            chain: Arc::clone(&setup.options.chain),
+            registry: avs.registry,
+            operator: setup.options.wallet.address(),
+            account: upkeep_account,
+            limit: avs.max_upkeep_per_day.map_or(U256::from(DEFAULT_LIMIT_WEI), |limit| limit.0),
+            losses: JsonFile { env: shared.env.clone(), pool: shared.files.clone(), path },
+        });
+    }
     Ok(setup)
 }
 

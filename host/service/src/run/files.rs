@@ -11,6 +11,7 @@ use eigenshift_types::{Address, Bundle, SignedJoin};
 use crate::ServiceError;
 use crate::config::{AvsConfig, has_run, provided};
 use crate::keys::{self, SigningKey};
+use crate::upkeep::UpkeepError;
 
 /// The contents of the files that an AVS's configuration references.
 pub(crate) struct AvsFiles {
@@ -18,6 +19,7 @@ pub(crate) struct AvsFiles {
     pub(super) authorization: Option<SignedJoin>,
     /// The account in `sender-key` or `sender`.
     pub(super) sender: Option<Arc<dyn Signer>>,
+    pub upkeep: Option<Arc<dyn Signer>>,
     pub(super) signing_key: SigningKey,
     pub(super) retired_keys: Vec<SigningKey>,
     pub bundle: Bundle,
@@ -65,6 +67,12 @@ impl AvsFiles {
         let retired_keys = keys::open_retired_keys(avs)?;
         let sender = keys::open_sender(avs)?;
         sender.iter().try_for_each(|sender| signing_key.check_is_not(sender.address()))?;
+        let upkeep = keys::open_upkeep(avs)?;
+        if let Some(account) = upkeep.as_ref().map(|upkeep| upkeep.address())
+            && account == sender.as_ref().unwrap_or(&wallet).address()
+        {
+            return Err(UpkeepError::SharedAccount(account).into());
+        }
         // An existing member needs no join authorization, so an invalid authorization must not prevent it from starting.
         let authorization = crate::authorize::read_configured(avs)
             .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
@@ -72,6 +80,6 @@ impl AvsFiles {
         let bundle = read_bundle()?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
-        Ok(Self { wallet, authorization, sender, signing_key, retired_keys, bundle, provided })
+        Ok(Self { wallet, authorization, sender, upkeep, signing_key, retired_keys, bundle, provided })
     }
 }

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::WalletError;
-use crate::ServiceError;
 use crate::config::AvsConfig;
 use crate::operator::{Operator, OperatorKey};
+use crate::{ServiceError, keys};
 
 const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 64 * 1024;
@@ -41,6 +41,9 @@ pub struct WalletFile {
     key_proof: Option<EncodedProof>,
     pub(super) sender: Address,
     pub(super) sends_transactions: bool,
+    /// The account that keeps a `StakeRegistry` fresh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) upkeep: Option<Address>,
     /// The contracts that the sender may call.
     pub(super) contracts: Vec<Address>,
     /// The wallet's signature of `join`.
@@ -76,6 +79,7 @@ impl WalletFile {
             key_proof,
             sender,
             sends_transactions: operator.sends_transactions(),
+            upkeep: tokio::task::block_in_place(|| keys::open_upkeep(avs))?.map(|account| account.address()),
             contracts: operator.contracts(),
             signature: None,
         })
@@ -96,6 +100,7 @@ impl WalletFile {
             && file.allocate.is_none_or(|percent| percent <= 100)
             && file.quorums.is_sorted_by(|first, second| first < second)
             && file.contracts.len() <= MAX_CONTRACTS
+            && (file.upkeep.is_none() || file.registry.kind() == RegistryKind::StakeRegistry)
             && file.key().is_some();
         is_valid.then_some(file)
     }
@@ -150,8 +155,8 @@ impl WalletFile {
         avs.registry_kind = self.registry.kind();
         avs.curve = self.curve;
         avs.allocate = self.allocate;
-        if let Some(set) = self.registry.tables() {
-            avs.verifier = Some(set.verifier);
+        avs.verifier = self.registry.tables().map(|set| set.verifier);
+        if let Some(set) = self.registry.operator_set() {
             avs.eigenlayer_avs = Some(set.avs);
             avs.operator_set = set.id;
         }
@@ -197,6 +202,7 @@ mod tests {
             key_proof: Some(EncodedProof { public_key: proof.public.encode(), signature: proof.signature.encode() }),
             sender: address(6),
             sends_transactions: true,
+            upkeep: None,
             contracts: vec![address(4)],
             signature: None,
         }

@@ -40,6 +40,7 @@ const MAX_SENDER_GAS: u64 = 500_000;
 const MAX_REGISTRATION_GAS: u64 = 10_000_000;
 
 const FUND: &str = "fund the sender";
+const FUND_UPKEEP: &str = "fund the upkeep account";
 const AUTHORIZE: &str = "sign the join authorization";
 
 /// Where the key of the operator's account is.
@@ -53,10 +54,10 @@ pub struct Options {
     pub rpc: String,
     pub source_rpc: Option<String>,
     pub account: Account,
-    /// The balance that the sender should have.
+    /// The balance that the sender should have, and the upkeep account too.
     pub fund: Option<Amount>,
-    /// Returns EigenLayer's registry of operator sets on a chain, if its address is built in.
-    pub known_registry: fn(u64) -> Option<Address>,
+    /// Returns EigenLayer's registry of operator sets and its allocation manager on a chain, if their addresses are built in.
+    pub known_contracts: fn(u64) -> Option<(Address, Address)>,
     pub progress: Progress,
 }
 
@@ -71,10 +72,19 @@ pub struct Plan {
     next_step: Option<&'static str>,
     /// The contracts that accept only named senders, and do not know this one.
     unnamed: Vec<Address>,
-    /// The balance that the sender should have, in wei.
+    /// The sender's, and the upkeep account's if there is one.
+    fundings: Vec<Funding>,
+}
+
+/// A transfer to one of the node's accounts. Amounts are in wei.
+struct Funding {
+    label: &'static str,
+    what: &'static str,
+    account: Address,
+    /// The balance that it should have.
     target: U256,
-    /// The most that the sender gets, in wei.
-    funding: U256,
+    /// The most that it gets.
+    amount: U256,
 }
 
 async fn connect(env: &Env, flag: &'static str, url: &str, chain_id: u64) -> Result<EthereumChain, WalletError> {
@@ -109,8 +119,9 @@ impl Plan {
         if wallet.address() != account {
             return Err(WalletError::OtherAccount { operator: account, found: wallet.address() }.into());
         }
+        let known = (options.known_contracts)(file.source_chain_id);
         if let Some(set) = file.registry.tables()
-            && let Some(known) = (options.known_registry)(file.source_chain_id)
+            && let Some((known, _)) = known
             && set.registry != known
         {
             let why = format!("the file names the registry {}, but EigenLayer's is {known}", set.registry);
@@ -123,6 +134,10 @@ impl Plan {
             None => return Err(WalletError::NoSourceRpc(file.source_chain_id).into()),
         };
         let terms = Terms::read(&source, file.registry).await?;
+        if let Some(((_, known), named)) = known.zip(terms.manager).filter(|((_, known), named)| known != named) {
+            let why = format!("the registry names the allocation manager {named}, but EigenLayer's is {known}");
+            return Err(WalletError::Suspicious(why).into());
+        }
         let operator = Operator {
             env: env.clone(),
             chain,
@@ -135,16 +150,8 @@ impl Plan {
             quorums: file.quorums.clone(),
             progress: options.progress,
         };
-        let mut plan = Self {
-            file,
-            options,
-            operator,
-            terms,
-            next_step: None,
-            unnamed: Vec::new(),
-            target: U256::ZERO,
-            funding: U256::ZERO,
-        };
+        let mut plan =
+            Self { file, options, operator, terms, next_step: None, unnamed: Vec::new(), fundings: Vec::new() };
         plan.find_missing().await.map_err(coded)?;
         Ok(plan)
     }
@@ -156,18 +163,23 @@ impl Plan {
         }
         self.next_step = self.registration_step().await?.map(|(what, _)| what);
         // The signature comes last. With it, the sender has been funded, and may have spent a part since.
-        let default = if self.file.sends_transactions && !is_signed { DEFAULT_BALANCE_WEI } else { 0 };
-        self.target = self.options.fund.map_or(U256::from(default), |amount| amount.0);
-        self.funding = self.missing_balance().await?;
+        let sender = ("sender", FUND, self.file.sender, self.file.sends_transactions);
+        let upkeep = self.file.upkeep.map(|account| ("upkeep", FUND_UPKEEP, account, true));
+        for (label, what, account, is_used) in [sender].into_iter().chain(upkeep) {
+            let default = if is_used && !is_signed { DEFAULT_BALANCE_WEI } else { 0 };
+            let target = self.options.fund.map_or(U256::from(default), |amount| amount.0);
+            let amount = self.missing_balance(account, target).await?;
+            self.fundings.push(Funding { label, what, account, target, amount });
+        }
         for contract in &self.file.contracts {
             if !self.unnamed.contains(contract) && self.naming(*contract).await?.is_some() {
                 self.unnamed.push(*contract);
             }
         }
-        if !self.funding.is_zero() {
+        if !self.funding().is_zero() {
             let chain = &self.operator.chain;
             let have = chain.balance(self.file.join.operator).await?;
-            let need = self.funding.saturating_add(chain.balance_needed(TRANSFER_GAS).await?);
+            let need = self.funding().saturating_add(chain.balance_needed(TRANSFER_GAS).await?);
             if have < need {
                 return Err(self.no_funds(chain, FUND, have, need));
             }
@@ -192,11 +204,15 @@ impl Plan {
         self.operator.next_step("").await
     }
 
-    async fn missing_balance(&self) -> Result<U256, ServiceError> {
+    fn funding(&self) -> U256 {
+        self.fundings.iter().fold(U256::ZERO, |sum, funding| sum.saturating_add(funding.amount))
+    }
+
+    async fn missing_balance(&self, account: Address, target: U256) -> Result<U256, ServiceError> {
         let chain = &self.operator.chain;
         self.settle(chain).await?;
         let head = chain.head().await?.block.hash;
-        Ok(self.target.saturating_sub(chain.balance_at(self.file.sender, head).await?))
+        Ok(target.saturating_sub(chain.balance_at(account, head).await?))
     }
 
     async fn naming(&self, contract: Address) -> Result<Option<TransactionRequest>, ServiceError> {
@@ -220,12 +236,12 @@ impl Plan {
 
     /// Whether nothing is left to sign or send.
     pub fn is_done(&self) -> bool {
-        self.next_step.is_none() && self.unnamed.is_empty() && self.funding.is_zero() && self.signature().is_some()
+        self.next_step.is_none() && self.unnamed.is_empty() && self.funding().is_zero() && self.signature().is_some()
     }
 
     /// Describes everything that [`Plan::run`] may sign or spend, as pairs of a label and a text.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
-        let WalletFile { join, registry, source_chain_id, sender, .. } = &self.file;
+        let WalletFile { join, registry, source_chain_id, .. } = &self.file;
         let service = &join.service;
         let mut rows = vec![
             ("operator", join.operator.to_string()),
@@ -234,7 +250,7 @@ impl Plan {
             ("registry", format!("{} on chain {source_chain_id}", registry.address())),
         ];
         rows.extend(self.terms.avs.or(self.operator.avs.eigenlayer_avs).map(|avs| ("EigenLayer AVS", avs.to_string())));
-        rows.extend(registry.tables().map(|set| ("operator set", set.id.to_string())));
+        rows.extend(registry.operator_set().map(|set| ("operator set", set.id.to_string())));
         rows.extend(self.terms.manager.map(|manager| ("allocations in", manager.to_string())));
         if matches!(registry, Registry::Middleware { .. }) {
             rows.push(("quorums", format!("{:?}", self.file.quorums)));
@@ -254,8 +270,10 @@ impl Plan {
             rows.push(("stake", stake));
             rows.extend(slashing.to_string().lines().map(|line| ("slashing", line.to_owned())));
         }
-        let funding = if self.funding.is_zero() { "nothing".to_owned() } else { Amount(self.funding).to_string() };
-        rows.push(("sender", format!("{sender} gets {funding}")));
+        for Funding { label, account, amount, .. } in &self.fundings {
+            let amount = if amount.is_zero() { "nothing".to_owned() } else { Amount(*amount).to_string() };
+            rows.push((label, format!("{account} gets {amount}")));
+        }
         rows.extend(self.unnamed.iter().map(|contract| ("names", format!("the sender as yours in {contract}"))));
         let bytes = join.signing_bytes();
         let hash = |start: usize| Bytes::copy_from_slice(bytes.get(start..start + 32).unwrap_or_default()).to_string();
@@ -296,10 +314,12 @@ impl Plan {
                 result => result?,
             }
         }
-        let value = self.missing_balance().await?.min(self.funding);
-        if !value.is_zero() {
-            let request = TransactionRequest { to: Some(self.file.sender), value, ..TransactionRequest::default() };
-            self.send(chain, rpc, FUND, &request).await?;
+        for &Funding { what, account, target, amount, .. } in &self.fundings {
+            let value = self.missing_balance(account, target).await?.min(amount);
+            if !value.is_zero() {
+                let request = TransactionRequest { to: Some(account), value, ..TransactionRequest::default() };
+                self.send(chain, rpc, what, &request).await?;
+            }
         }
         match self.signature() {
             Some(signature) => Ok(signature),
@@ -349,7 +369,7 @@ impl Plan {
             Err(error) => return Err(SendingError::Chain(error).into()),
             Ok((gas, _)) => gas,
         };
-        let max = if [NAME_SENDER, FUND].contains(&what) { MAX_SENDER_GAS } else { MAX_REGISTRATION_GAS };
+        let max = if [NAME_SENDER, FUND, FUND_UPKEEP].contains(&what) { MAX_SENDER_GAS } else { MAX_REGISTRATION_GAS };
         if gas > max {
             let to = request.to.unwrap_or_default();
             let why = format!("{to} needs a gas limit of {gas} to {what}, and the most for that is {max}");

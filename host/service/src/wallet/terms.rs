@@ -28,7 +28,7 @@ pub(super) struct Terms {
 impl Terms {
     /// Reads everything at one block, so that the slashing terms are those of this manager.
     pub(super) async fn read(source: &dyn Chain, registry: Registry) -> Result<Self, Error> {
-        let set = registry.tables();
+        let set = registry.operator_set();
         if set.is_none() && !matches!(registry, Registry::Middleware { .. }) {
             return Ok(Self::default());
         }

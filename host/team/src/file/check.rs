@@ -1,14 +1,18 @@
 //! Finds the mistakes in a launch file that show without a chain.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::Path;
+use std::time::Duration;
 
 use eigenshift_bls::Curve;
+use eigenshift_chain::development::is_development_chain;
+use eigenshift_chain::registry::snapshots::max_members;
 use eigenshift_config::mistyped_addresses;
 use eigenshift_config::toml::{TomlErrorKind, from_str, line_of};
 use eigenshift_config::url::Target;
 use eigenshift_service::config::{ClusterConfig, contradiction};
-use eigenshift_types::{Address, Amount, Registry, RegistryKind, TableRegistry, U256};
+use eigenshift_types::{Address, Amount, Registry, RegistryKind, StakeSet, TableRegistry, U256};
 use serde::Deserialize;
 use toml::{Table, Value};
 
@@ -20,6 +24,9 @@ const MAX_PUBLISHERS: usize = 64;
 const MAX_STRATEGIES: usize = 32;
 /// Each operator takes several requests in every run.
 const MAX_OPERATORS: usize = 64;
+
+/// In seconds. The contract allows no more.
+const STAKE_DELAYS: RangeInclusive<u64> = 600..=3 * 86_400;
 
 const CHAIN_ID: &str = "give the chain's number";
 
@@ -75,15 +82,15 @@ pub(super) fn problems(path: &Path, text: &str, file: &LaunchFile) -> Vec<String
                 "operator-registry does not use it: delete this section",
             );
         }
-        (RegistryKind::OperatorSet | RegistryKind::EcdsaOperatorSet, Some(eigenlayer)) => {
-            check_eigenlayer(&mut problems, eigenlayer);
-        }
-        (RegistryKind::OperatorSet | RegistryKind::EcdsaOperatorSet, None) => {
-            problems.add_if(true, "registry-kind", "an operator set needs the section [eigenlayer]");
-        }
         (RegistryKind::Middleware | RegistryKind::EcdsaStakeRegistry, _) => {
-            problems.add_if(true, "registry-kind", "write operator-set, ecdsa-operator-set or operator-registry");
+            problems.add_if(
+                true,
+                "registry-kind",
+                "write stake-registry, operator-set, ecdsa-operator-set or operator-registry",
+            );
         }
+        (_, Some(eigenlayer)) => check_eigenlayer(&mut problems, file, eigenlayer),
+        (_, None) => problems.add_if(true, "registry-kind", "an operator set needs the section [eigenlayer]"),
     }
     problems.found
 }
@@ -132,12 +139,12 @@ fn check_operators(problems: &mut Problems<'_>, file: &LaunchFile) {
     problems.addresses("operators", operators.iter().map(|operator| operator.address));
     problems.addresses("operators", operators.iter().filter_map(|operator| operator.sender));
     let has_stake = operators.iter().any(|operator| operator.stake.is_some());
-    problems.add_if(has_stake && file.registry_kind.has_tables(), "operators", "only operator-registry takes `stake`");
+    problems.add_if(has_stake && file.eigenlayer.is_some(), "operators", "only operator-registry takes `stake`");
     let has_zero = operators.iter().any(|operator| operator.stake == Some(0));
     problems.add_if(has_zero, "operators", "give a stake above 0, or delete the operator");
 }
 
-fn check_eigenlayer(problems: &mut Problems<'_>, eigenlayer: &EigenLayer) {
+fn check_eigenlayer(problems: &mut Problems<'_>, file: &LaunchFile, eigenlayer: &EigenLayer) {
     problems.add_if(!is_chain_id(eigenlayer.chain_id), "eigenlayer.chain-id", CHAIN_ID);
     let is_url = Target::of(&eigenlayer.metadata_url).is_ok();
     problems.add_if(!is_url, "eigenlayer.metadata-url", "write the https URL of the AVS's metadata");
@@ -146,12 +153,56 @@ fn check_eigenlayer(problems: &mut Problems<'_>, eigenlayer: &EigenLayer) {
     problems.addresses("eigenlayer.strategies", strategies.iter().copied());
     problems.addresses("eigenlayer.slasher", eigenlayer.slasher);
     problems.addresses("eigenlayer.rewards-coordinator", eigenlayer.rewards_coordinator);
-    let contracts =
-        [("registry", eigenlayer.registry), ("calculator", eigenlayer.calculator), ("verifier", eigenlayer.verifier)];
-    for (key, address) in contracts {
-        problems.add_if(address.is_none(), "eigenlayer", &format!("add `{key}`, which has no default on these chains"));
+    let has_tables = file.registry_kind.has_tables();
+    let contracts = [
+        ("registry", true, eigenlayer.registry),
+        ("calculator", true, eigenlayer.calculator),
+        ("verifier", true, eigenlayer.verifier),
+        ("allocation-manager", false, eigenlayer.allocation_manager),
+        ("key-registrar", false, eigenlayer.key_registrar),
+    ];
+    for (key, is_for_tables, address) in contracts {
+        let is_missing = is_for_tables == has_tables && address.is_none();
+        problems.add_if(is_missing, "eigenlayer", &format!("add `{key}`, which has no default on these chains"));
         problems.addresses(&format!("eigenlayer.{key}"), address);
     }
+    let others = [
+        ("staleness", true, eigenlayer.staleness.is_some()),
+        ("min-stake", false, eigenlayer.min_stake.is_some()),
+        ("warm-up", false, eigenlayer.warm_up.is_some()),
+        ("grace", false, eigenlayer.grace.is_some()),
+        ("daily-refunds", false, eigenlayer.daily_refunds.is_some()),
+        ("refund-balance", false, eigenlayer.refund_balance.is_some()),
+        ("reuse-set", false, eigenlayer.reuse_set),
+    ];
+    let given = contracts.map(|(key, is_for_tables, address)| (key, is_for_tables, address.is_some()));
+    let fix = format!("it is only for {}: delete it", if has_tables { "stake-registry" } else { "operator tables" });
+    for (key, is_for_tables, is_given) in given.into_iter().chain(others) {
+        problems.add_if(is_given && is_for_tables != has_tables, &format!("eigenlayer.{key}"), &fix);
+    }
+    if !has_tables {
+        check_stake(problems, file, eigenlayer);
+    }
+}
+
+fn check_stake(problems: &mut Problems<'_>, file: &LaunchFile, eigenlayer: &EigenLayer) {
+    const SAME_CHAIN: &str = "a stake-registry serves only the chain where operators register: write operator-set";
+    const NO_MINIMUM: &str = "add `min-stake`, the least total of shares with which the AVS answers";
+    problems.add_if(eigenlayer.chain_id != file.chain_id, "registry-kind", SAME_CHAIN);
+    problems.add_if(eigenlayer.min_stake.is_none(), "eigenlayer", NO_MINIMUM);
+    let max = Amount((U256::ONE << 88_usize) - U256::ONE);
+    for (key, amount) in
+        [("eigenlayer.min-stake", eigenlayer.min_stake), ("eigenlayer.daily-refunds", eigenlayer.daily_refunds)]
+    {
+        let is_outside = amount.is_some_and(|amount| amount.0.is_zero() || amount > max);
+        problems.add_if(is_outside, key, &format!("write 1 wei to {max}"));
+    }
+    let is_outside = |span: Option<Duration>| span.is_some_and(|span| !STAKE_DELAYS.contains(&span.as_secs()));
+    let is_instant = eigenlayer.warm_up == Some(Duration::ZERO) && is_development_chain(file.chain_id);
+    problems.add_if(is_outside(eigenlayer.warm_up) && !is_instant, "eigenlayer.warm-up", "write 10m to 3d");
+    problems.add_if(is_outside(eigenlayer.grace), "eigenlayer.grace", "write 10m to 3d");
+    let max = max_members(eigenlayer.strategies.len());
+    problems.add_if(file.operators.len() > max, "operators", &format!("list at most {max}, or fewer strategies"));
 }
 
 fn check_cluster(problems: &mut Problems<'_>, file: &LaunchFile) {
@@ -190,6 +241,9 @@ pub(super) fn cluster_problem(file: &LaunchFile, cluster: &Table) -> Option<Stri
     let registry = match file.registry_kind {
         RegistryKind::OperatorSet => Registry::OperatorSet(set),
         RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
+        RegistryKind::StakeRegistry => {
+            Registry::StakeRegistry(StakeSet { registry: file.owner, avs: file.owner, id: 0 })
+        }
         _ => Registry::OperatorRegistry(file.owner),
     };
     match config.settings(registry, Curve::Bn254) {

@@ -15,7 +15,7 @@ use crate::TeamError;
 const HEADING: &str = "# The launch file, which the `eigenshift team` commands read. Keep it under version control.\n";
 
 /// The keys in their order, each with its comment. Other keys follow them.
-const KEYS: [(&str, &str); 15] = [
+const KEYS: [(&str, &str); 16] = [
     ("id", "The AVS's name."),
     ("chain-id", "The chain of your contract."),
     ("owner", "Owns every contract. EigenLayer knows the AVS by this address."),
@@ -32,6 +32,7 @@ const KEYS: [(&str, &str); 15] = [
     ("eigenlayer.metadata-url", "Describes the AVS in EigenLayer's app."),
     ("eigenlayer.strategies", "The staked assets that count."),
     ("eigenlayer.equal-shares", "A share of each strategy has the same value."),
+    ("eigenlayer.min-stake", "With fewer shares in total, the AVS answers nothing. `ether` stands for 10^18."),
     ("eigenlayer.slasher", "The account that may slash operators, or \"none\"."),
     ("operators.address", "May register as an operator."),
 ];
@@ -49,7 +50,7 @@ impl Draft {
         if let Some(&(_, chain_id, source_id)) = NAMES.iter().find(|(name, _, _)| *name == network) {
             let mut draft = Self { keys: Table::new(), is_built_in: true };
             draft.set("chain-id", i64::from(chain_id));
-            draft.set("registry-kind", "operator-set");
+            draft.set("registry-kind", if chain_id == source_id { "stake-registry" } else { "operator-set" });
             draft.set("eigenlayer.chain-id", i64::from(source_id));
             return Ok(draft);
         }
@@ -161,6 +162,9 @@ mod tests {
                 ["contract.artifact", "eigenlayer.metadata-url", "eigenlayer.strategies", "eigenlayer.slasher"];
             for key in ["id", "owner", "publishers"].into_iter().chain(in_sections) {
                 draft.set(key, example().get(key).unwrap().clone());
+            }
+            if ["ethereum", "sepolia"].contains(&name) {
+                draft.set("eigenlayer.min-stake", "1 ether");
             }
             let folder = tempfile::tempdir().unwrap();
             assert_eq!(draft.write(&folder.path().join("launch.toml")).unwrap().chain_id, u64::from(chain_id));

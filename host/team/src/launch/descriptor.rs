@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use eigenshift_chain::rewards::rewards_coordinator;
 use eigenshift_env::files::{file_error, read_bounded};
-use eigenshift_release::descriptor::MAX_DESCRIPTOR_BYTES;
+use eigenshift_release::descriptor::{MAX_DESCRIPTOR_BYTES, oldest_format};
 use eigenshift_release::{Descriptor, Source};
-use eigenshift_types::{Address, RegistryKind, Service};
+use eigenshift_types::{Address, Service};
 use tokio::task::block_in_place;
 use toml::{Table, Value};
 
@@ -71,19 +71,14 @@ impl Launched {
         let coordinator = eigenlayer
             .and_then(|eigenlayer| eigenlayer.rewards_coordinator)
             .filter(|coordinator| Some(*coordinator) != rewards_coordinator(file.source_chain_id()));
-        let format = if threshold.is_some() || coordinator.is_some() { 2 } else { 1 };
-        let kind = match file.registry_kind {
-            RegistryKind::OperatorSet => "operator-set",
-            RegistryKind::EcdsaOperatorSet => "ecdsa-operator-set",
-            _ => "operator-registry",
-        };
+        let format = oldest_format(file.registry_kind, threshold.is_some() || coordinator.is_some());
         let registry = eigenlayer.and_then(|eigenlayer| eigenlayer.registry).unwrap_or(self.checker);
         let entries = [
-            ("format", Some(Value::Integer(format))),
+            ("format", Some(Value::Integer(format.into()))),
             ("id", Some(quoted(&file.id))),
             ("chain-id", i64::try_from(file.chain_id).ok().map(Value::Integer)),
             ("service-manager", Some(quoted(&self.service.service_manager))),
-            ("registry-kind", Some(quoted(&kind))),
+            ("registry-kind", Some(quoted(&file.registry_kind.name()))),
             ("registry", Some(quoted(&registry))),
             ("verifier", eigenlayer.and_then(|eigenlayer| eigenlayer.verifier.as_ref()).map(quoted)),
             ("operator-set", eigenlayer.map(|eigenlayer| Value::Integer(eigenlayer.operator_set.into()))),

@@ -2,12 +2,14 @@
 
 use alloy_sol_types::SolValue;
 use eigenshift_chain::deploy::init_code;
+use eigenshift_chain::registry::snapshots::max_members;
 use eigenshift_chain::{Error, TransactionRequest};
-use eigenshift_types::{Address, Bytes, RegistryKind, keccak256};
+use eigenshift_types::{Address, B256, Bytes, RegistryKind, keccak256};
 
 use crate::{LaunchFile, Step, create2};
 
 const REGISTRAR: &str = include_str!("../../../../contracts/out/Registrar.json");
+const BOUNDED_REGISTRAR: &str = include_str!("../../../../contracts/out/BoundedRegistrar.json");
 const TEAM_REGISTRY: &str = include_str!("../../../../contracts/out/TeamRegistry.json");
 const TABLE_CHECKER: &str = include_str!("../../../../contracts/out/TableChecker.json");
 const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaTableChecker.json");
@@ -35,11 +37,20 @@ impl Deployment {
     }
 
     pub(super) fn registrar(file: &LaunchFile, allocations: Address, keys: Address, set: u32) -> Result<Self, Error> {
+        if let Some(terms) = file.stake_terms() {
+            let arguments = (allocations, keys, file.owner, set, max_members(terms.strategies.len()) as u64);
+            return Ok(Self::new(file, &init_code(BOUNDED_REGISTRAR)?, &arguments.abi_encode_params()));
+        }
         Ok(Self::new(file, &init_code(REGISTRAR)?, &(allocations, keys, file.owner, set).abi_encode_params()))
     }
 
-    /// The table checker, or this project's registry.
+    /// The table checker, or one of this project's registries.
     pub(super) fn checker(file: &LaunchFile) -> Result<Self, Error> {
+        if let Some(terms) = file.stake_terms() {
+            // With this salt, an operator can check the code from the address.
+            let (address, request) = create2::deploy(B256::ZERO, &terms.creation()?);
+            return Ok(Self { address, missing: Some(request) });
+        }
         let Some(eigenlayer) = &file.eigenlayer else {
             return Ok(Self::new(file, &init_code(TEAM_REGISTRY)?, &file.owner.abi_encode()));
         };

@@ -18,10 +18,11 @@ mod terms;
 
 use eigenshift_artifact::Artifact;
 use eigenshift_chain::networks::{Network, Registries};
+use eigenshift_chain::registry::snapshots;
 use eigenshift_chain::{Chain, Error, EthereumChain};
 use eigenshift_service::block_time::BlockTime;
 use eigenshift_service::margin::{Forecast, Gap};
-use eigenshift_types::{Address, Service};
+use eigenshift_types::{Address, Service, duration};
 use serde_json::json;
 use tokio::task::block_in_place;
 
@@ -38,7 +39,7 @@ use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 /// How the code of an account with an EIP-7702 delegation begins.
 const DELEGATION_PREFIX: &str = "0xef0100";
 
-/// What a team must know before it pays for an operator set.
+/// What a team must know before it pays for operator tables.
 pub const SHUTDOWN_NOTICE: &str = "warning: Eigen Labs proposes to shut down the operator tables and certificate verifiers that this AVS \
     needs (ELIP-020), and reward submissions (ELIP-022). Both are drafts without a date. If they pass, the AVS stops answering once its last \
     table is stale, and cannot change its checker. See docs/teams/launch.md, \"EigenLayer's proposed shutdown\"";
@@ -103,7 +104,7 @@ fn service(team: &Team, state: &State) -> Result<Service, TeamError> {
 /// Checks and simulates the whole launch. Writes nothing.
 #[eigenshift_env::boxed]
 pub async fn check(team: &Team, delivery: &Delivery) -> Result<Checked, TeamError> {
-    if team.file.eigenlayer.is_some() {
+    if team.file.registry_kind.has_tables() {
         (team.progress)(&format!("# {SHUTDOWN_NOTICE}"));
     }
     check_chain(team).await?;
@@ -114,7 +115,7 @@ pub async fn check(team: &Team, delivery: &Delivery) -> Result<Checked, TeamErro
     if !steps.is_empty() {
         check_safe(team, delivery).await?;
     }
-    if state.set.as_ref().is_some_and(|set| set.reservation.is_none()) {
+    if state.set.as_ref().and_then(|set| set.tables.as_ref()).is_some_and(|tables| tables.reservation.is_none()) {
         outcome::check_calculator(team, &steps).await?;
         outcome::check_transport(team).await?;
     }
@@ -174,6 +175,10 @@ async fn deliver(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<
         block_in_place(|| updated.write(&team.path))?;
     }
     let handed_over = team.hand_over(&format!("launch {}", team.file.id), steps, delivery).await?;
+    if team.file.stake_terms().is_some() && handed_over.is_empty() {
+        let stake = snapshots::State::read(&team.chain, state.checker.address).await?;
+        (team.progress)(&format!("# the first question can be answered {}", first_answer(&stake)));
+    }
     if let Some(contract) = state.contract.as_ref().filter(|_| handed_over.is_empty()) {
         let forecast =
             Forecast::read(&team.chain, contract.address, team.file.registry_kind, team.file.operators.len()).await?;
@@ -182,6 +187,20 @@ async fn deliver(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<
         }
     }
     Ok(handed_over)
+}
+
+fn first_answer(stake: &snapshots::State) -> String {
+    if !stake.problems().iter().any(snapshots::Problem::stops_questions) {
+        return "now".to_owned();
+    }
+    let when = match u64::from(stake.terms.warmUp) {
+        0 => "as soon as".to_owned(),
+        seconds => format!("{} after", duration::text(seconds * 1000)),
+    };
+    format!(
+        "{when} operators with {} shares in total are registered, and one of their nodes runs",
+        stake.terms.minTotalStake
+    )
 }
 
 /// Refuses a chain that nodes would refuse.
@@ -217,8 +236,8 @@ async fn check_lock(team: &Team, lock: &Lock, state: &State) -> Result<(), TeamE
     // A file that is no descriptor is refused when the descriptor is written.
     let descriptor = block_in_place(|| descriptor::existing(team)).ok().flatten();
     if let Some(descriptor) = descriptor.filter(|descriptor| descriptor.chain_id == team.file.chain_id) {
-        // An operator set's descriptor names EigenLayer's registry.
-        let own_registry = state.set.is_none().then_some(&state.checker);
+        // With tables, a descriptor names EigenLayer's registry.
+        let own_registry = (!team.file.registry_kind.has_tables()).then_some(&state.checker);
         let named = [
             (Contract::Checker, own_registry, descriptor.registry),
             (Contract::ServiceManager, state.contract.as_ref(), descriptor.service_manager),
@@ -233,7 +252,12 @@ async fn check_lock(team: &Team, lock: &Lock, state: &State) -> Result<(), TeamE
     // A set without this launch's registrar was created in another way.
     let was_launched =
         state.set.as_ref().is_some_and(|set| set.strategies.is_some() && set.active_registrar == set.registrar.address);
-    if was_launched && !state.pending().is_empty() && matches!(block_in_place(|| path.try_exists()), Ok(false)) {
+    let is_reused = team.file.eigenlayer.as_ref().is_some_and(|eigenlayer| eigenlayer.reuse_set);
+    if was_launched
+        && !is_reused
+        && !state.pending().is_empty()
+        && matches!(block_in_place(|| path.try_exists()), Ok(false))
+    {
         return Err(TeamError::LostLock { path });
     }
     Ok(())
@@ -289,7 +313,11 @@ fn report(team: &Team, state: &State) {
     if let Some(set) = &state.set {
         say(format!("registrar        {}", set.registrar.address));
     }
-    say(format!("{:<17}{}", if state.set.is_some() { "checker" } else { "registry" }, state.checker.address));
+    say(format!(
+        "{:<17}{}",
+        if team.file.registry_kind.has_tables() { "checker" } else { "registry" },
+        state.checker.address
+    ));
     if let Some(contract) = &state.contract {
         say(format!("service manager  {}", contract.address));
     }

@@ -1,6 +1,7 @@
 //! Checks the state that a launch's steps would leave, before any of them is sent.
 
 use alloy_sol_types::{SolValue, sol};
+use eigenshift_chain::registry::snapshots::abi::graceCall;
 use eigenshift_chain::registry::transport;
 use eigenshift_types::{Address, B256};
 use toml::{Table, Value};
@@ -114,6 +115,7 @@ pub(crate) async fn check_contract(
         Call::of(contract, &abi::quorumsCall {}),
         Call::of(contract, &abi::thresholdPercentageCall {}),
         Call::of(contract, &abi::responseWindowCall {}),
+        Call::of(checker, &graceCall {}),
     ];
     let mut replies = read_contract(&team.chain, team.file.owner, steps, contract, reads).await?.into_iter();
     let owner = decode::<ownerCall>(replies.next());
@@ -136,6 +138,10 @@ pub(crate) async fn check_contract(
         threshold: decode::<abi::thresholdPercentageCall>(replies.next()),
         window_seconds: decode::<abi::responseWindowCall>(replies.next()),
     };
+    let grace = decode::<graceCall>(replies.next()).map(u64::from);
+    if let Some((window, grace)) = demands.window_seconds.zip(grace).filter(|(window, grace)| window > grace) {
+        return Err(TeamError::Grace { window, grace });
+    }
     cluster(&team.file, &demands)
 }
 

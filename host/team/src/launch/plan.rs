@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use alloy_primitives::address;
 use alloy_sol_types::SolCall;
+use eigenshift_chain::TransactionRequest;
 use eigenshift_chain::registry::slashing::NO_SLASHER;
-use eigenshift_types::Address;
+use eigenshift_chain::registry::snapshots::max_members;
+use eigenshift_types::{Address, Amount};
 
 use super::admission;
 use super::state::{SetState, Slashing, State};
@@ -18,6 +20,9 @@ use crate::{LaunchFile, Step, TeamError};
 const BEACON_CHAIN_STRATEGY: Address = address!("0xbeaC0eeEeeeeEEeEeEEEEeeEEeEeeeEeeEEBEaC0");
 /// EigenLayer counts its delays in blocks of Ethereum.
 const BLOCK_SECONDS: u64 = 12;
+const ETHEREUM: u64 = 1;
+/// Twice the life of a `StakeRegistry`'s snapshot.
+const MIN_DEALLOCATION_SECONDS: u64 = 14 * 86_400;
 
 pub(super) fn steps(file: &LaunchFile, state: &State, ejected: &BTreeSet<Address>) -> Result<Vec<Step>, TeamError> {
     if !state.checker.exists()
@@ -28,12 +33,19 @@ pub(super) fn steps(file: &LaunchFile, state: &State, ejected: &BTreeSet<Address
     let mut steps = Vec::new();
     if let (Some(eigenlayer), Some(set)) = (&file.eigenlayer, &state.set) {
         check_existing(file, eigenlayer, set)?;
-        check_new(file, eigenlayer, set)?;
+        check_new(file, eigenlayer, set, state.checker.exists())?;
         steps = set_steps(file, eigenlayer, set);
     }
-    let checker_name = if state.set.is_some() { "the checker" } else { "the registry" };
+    let checker_name = if file.registry_kind.has_tables() { "the checker" } else { "the registry" };
     steps.extend(state.checker.step(checker_name, file.chain_id));
     steps.extend(state.contract.as_ref().and_then(|contract| contract.step("the contract", file.chain_id)));
+    let balance = file.eigenlayer.as_ref().and_then(|eigenlayer| eigenlayer.refund_balance);
+    if let Some((balance, set)) = balance.zip(state.set.as_ref()).filter(|(balance, set)| balance.0 > set.funded) {
+        let value = balance.0 - set.funded;
+        let request = TransactionRequest { to: Some(state.checker.address), value, ..TransactionRequest::default() };
+        let what = format!("fund the registry's refunds with {}, which nobody can withdraw", Amount(value));
+        steps.push(Step { what, chain_id: file.chain_id, request });
+    }
 
     let contract = state.contract.as_ref().map(|contract| contract.address);
     for &(entry, standing) in &state.operators {
@@ -62,9 +74,13 @@ fn check_existing(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) ->
     if set.has_sets && ![file.owner, set.registrar.address].contains(&set.active_registrar) {
         return Err(TeamError::OtherRegistrar(set.active_registrar));
     }
-    if let Some(found) = &set.strategies
-        && BTreeSet::from_iter(found) != BTreeSet::from_iter(&eigenlayer.strategies)
-    {
+    if eigenlayer.reuse_set && set.strategies.is_none() {
+        return Err(TeamError::NoSet(eigenlayer.operator_set));
+    }
+    // A reused set may have further ones, such as native ether, which do not count.
+    let listed = BTreeSet::from_iter(&eigenlayer.strategies);
+    let fits = |found: BTreeSet<&Address>| found == listed || (eigenlayer.reuse_set && found.is_superset(&listed));
+    if let Some(found) = set.strategies.as_ref().filter(|found| !fits(BTreeSet::from_iter(*found))) {
         let quoted: Vec<String> = found.iter().map(|strategy| format!("\"{strategy}\"")).collect();
         return differs("strategies", format!("[{}]", quoted.join(", ")));
     }
@@ -72,7 +88,8 @@ fn check_existing(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) ->
         let found = if set.curve == abi::ECDSA { "ecdsa-operator-set" } else { "operator-set" };
         return differs("registry-kind", format!("\"{found}\""));
     }
-    if let Some(reservation) = set.reservation {
+    let tables = set.tables.as_ref();
+    if let Some(reservation) = tables.and_then(|tables| tables.reservation) {
         if Some(reservation.calculator) != eigenlayer.calculator {
             return differs("calculator", format!("\"{}\"", reservation.calculator));
         }
@@ -80,7 +97,9 @@ fn check_existing(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) ->
             return differs("staleness", format!("\"{}s\"", reservation.staleness_seconds));
         }
     }
-    if let Some(found) = set.checker_verifier.filter(|found| Some(*found) != eigenlayer.verifier) {
+    if let Some(found) =
+        tables.and_then(|tables| tables.checker_verifier).filter(|found| Some(*found) != eigenlayer.verifier)
+    {
         return differs("verifier", format!("\"{found}\""));
     }
     let other_slasher = match &set.slashing {
@@ -98,25 +117,35 @@ fn check_existing(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) ->
 
 /// Refuses values that EigenLayer would accept, but with which the AVS would not work. Checks only what is still to be created, so that
 /// EigenLayer's later changes do not fail a finished launch.
-fn check_new(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) -> Result<(), TeamError> {
-    if set.strategies.is_none() && eigenlayer.strategies.contains(&BEACON_CHAIN_STRATEGY) {
+fn check_new(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState, has_checker: bool) -> Result<(), TeamError> {
+    let is_new_registry = set.tables.is_none() && !has_checker;
+    if (set.strategies.is_none() || is_new_registry) && eigenlayer.strategies.contains(&BEACON_CHAIN_STRATEGY) {
         return Err(TeamError::NativeEther(BEACON_CHAIN_STRATEGY));
     }
     if let (None, Some(strategy)) = (&set.strategies, set.unlisted.first()) {
         return Err(TeamError::Strategy(*strategy));
     }
-    if set.reservation.is_none() {
+    let max = u64::from(set.deallocation_blocks) * BLOCK_SECONDS;
+    let max_members = max_members(eigenlayer.strategies.len());
+    if is_new_registry && set.members > max_members {
+        return Err(TeamError::TooManyMembers(max_members));
+    }
+    // Test networks release stake within minutes.
+    if is_new_registry && file.chain_id == ETHEREUM && max < MIN_DEALLOCATION_SECONDS {
+        return Err(TeamError::ShortDeallocation { hours: max / 3600 });
+    }
+    let Some(tables) = &set.tables else { return Ok(()) };
+    if tables.reservation.is_none() {
         let seconds = eigenlayer.staleness_seconds();
-        let min = set.cadence_seconds.max(1);
-        let max = u64::from(set.deallocation_blocks) * BLOCK_SECONDS;
+        let min = tables.cadence_seconds.max(1);
         // A test network may release stake faster than it transports tables. No value is safe there.
         let outlasts_stake = u64::from(min) < max && u64::from(seconds) >= max;
         if seconds < min || outlasts_stake {
             return Err(TeamError::Staleness { seconds, min, max });
         }
     }
-    if set.checker_verifier.is_none() {
-        let expected = set.destination.ok_or(TeamError::Destination(file.chain_id))?;
+    if tables.checker_verifier.is_none() {
+        let expected = tables.destination.ok_or(TeamError::Destination(file.chain_id))?;
         if eigenlayer.verifier != Some(expected) {
             return Err(TeamError::Verifier { expected });
         }
@@ -153,7 +182,7 @@ fn set_steps(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState) -> Vec<
         let call = abi::configureOperatorSetCall { set: operator_set(), curve: abi::curve(file.registry_kind) };
         steps.push(Step::on("set the signature scheme", chain_id, set.keys, &call));
     }
-    if set.reservation.is_none() {
+    if set.tables.as_ref().is_some_and(|tables| tables.reservation.is_none()) {
         let call = abi::createGenerationReservationCall {
             set: operator_set(),
             calculator: eigenlayer.calculator.unwrap_or_default(),
@@ -183,13 +212,14 @@ fn create_set(avs: Address, eigenlayer: &EigenLayer, set: &SetState) -> Step {
 
 #[cfg(test)]
 mod tests {
+    use alloy_primitives::U256;
     use alloy_primitives::aliases::U96;
 
     use super::*;
-    use crate::file::tests::{EXAMPLE, parse};
+    use crate::file::tests::{EXAMPLE, parse, stake_example};
     use crate::launch::admission::Standing;
     use crate::launch::factory::Deployment;
-    use crate::launch::state::Reservation;
+    use crate::launch::state::{Reservation, TableState};
 
     const OTHER: Address = Address::repeat_byte(9);
 
@@ -205,13 +235,17 @@ mod tests {
             has_metadata: false,
             strategies: None,
             curve: abi::NO_CURVE,
-            reservation: None,
             slashing: Slashing::Appointees(Vec::new()),
             unlisted: Vec::new(),
-            cadence_seconds: 7 * 86_400,
             deallocation_blocks: 100_800,
-            destination: eigenlayer.verifier,
-            checker_verifier: None,
+            members: 0,
+            tables: eigenlayer.registry.map(|_| TableState {
+                reservation: None,
+                cadence_seconds: 7 * 86_400,
+                destination: eigenlayer.verifier,
+                checker_verifier: None,
+            }),
+            funded: U256::ZERO,
         });
         let standing = Standing { lacks_refunds: true, ..Standing::default() };
         State {
@@ -223,6 +257,24 @@ mod tests {
             artifact: None,
             kept: Vec::new(),
         }
+    }
+
+    fn tables(set: &mut SetState) -> &mut TableState {
+        set.tables.as_mut().unwrap()
+    }
+
+    #[test]
+    fn a_stake_registry_is_refused_if_it_could_not_read_its_set_or_would_outlive_its_stake() {
+        let code = |keys: &str, change: fn(&mut SetState)| {
+            let file = parse(&stake_example().replace("slasher =", &format!("{keys}\nslasher ="))).unwrap();
+            let mut state = fresh(&file);
+            change(state.set.as_mut().unwrap());
+            plan(&file, &state).err().map(|error| error.code())
+        };
+        assert_eq!(code("", |set| set.members = 200), None);
+        assert_eq!(code("", |set| set.members = 201), Some("too-many-members"));
+        assert_eq!(code("", |set| set.deallocation_blocks -= 1), Some("launch-short-deallocation"));
+        assert_eq!(code("reuse-set = true", |_| {}), Some("launch-no-set"));
     }
 
     fn finished(file: &LaunchFile) -> State {
@@ -238,8 +290,9 @@ mod tests {
             set.strategies = Some(eigenlayer.strategies.clone());
             set.curve = abi::BN254;
             let calculator = eigenlayer.calculator.unwrap();
-            set.reservation = Some(Reservation { calculator, staleness_seconds: eigenlayer.staleness_seconds() });
-            set.checker_verifier = eigenlayer.verifier;
+            tables(set).reservation =
+                Some(Reservation { calculator, staleness_seconds: eigenlayer.staleness_seconds() });
+            tables(set).checker_verifier = eigenlayer.verifier;
         }
         state
     }
@@ -302,9 +355,9 @@ mod tests {
         let changes: [fn(&mut SetState); 7] = [
             |set| set.strategies = Some(vec![OTHER]),
             |set| set.curve = abi::ECDSA,
-            |set| set.reservation.as_mut().unwrap().calculator = OTHER,
-            |set| set.reservation.as_mut().unwrap().staleness_seconds = 0,
-            |set| set.checker_verifier = Some(OTHER),
+            |set| tables(set).reservation.as_mut().unwrap().calculator = OTHER,
+            |set| tables(set).reservation.as_mut().unwrap().staleness_seconds = 0,
+            |set| tables(set).checker_verifier = Some(OTHER),
             |set| set.slashing = Slashing::Appointees(vec![OTHER]),
             |set| set.slashing = Slashing::Exclusive(OTHER),
         ];
@@ -320,7 +373,7 @@ mod tests {
         let file = parse(EXAMPLE).unwrap();
         let mut state = State { without_factory: vec![8453], ..fresh(&file) };
         assert!(matches!(plan(&file, &state), Err(TeamError::NoFactory(8453))));
-        state.set.as_mut().unwrap().destination = None;
+        tables(state.set.as_mut().unwrap()).destination = None;
         assert!(matches!(plan(&file, &state), Err(TeamError::Destination(8453))));
     }
 

@@ -2,6 +2,7 @@
 
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_artifact::Artifact;
+use eigenshift_chain::registry::snapshots::abi::refundedCall;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionRequest};
 use eigenshift_env::files::file_error;
 use eigenshift_types::{Address, B256, U256};
@@ -20,6 +21,9 @@ use crate::{Lock, Team, TeamError};
 sol! {
     // The table checkers.
     function verifier() returns (address);
+
+    // `Registrar`.
+    function operatorSetId() returns (uint32);
 }
 
 #[derive(Clone, Debug)]
@@ -67,12 +71,21 @@ pub(super) struct SetState {
     /// `None` while the set does not exist.
     pub(super) strategies: Option<Vec<Address>>,
     pub(super) curve: u8,
-    pub(super) reservation: Option<Reservation>,
     pub(super) slashing: Slashing,
     /// The launch file's strategies that are not whitelisted.
     pub(super) unlisted: Vec<Address>,
-    pub(super) cadence_seconds: u32,
     pub(super) deallocation_blocks: u32,
+    pub(super) members: usize,
+    /// `None` for `stake-registry`.
+    pub(super) tables: Option<TableState>,
+    /// All that a `StakeRegistry` has received for refunds, in wei.
+    pub(super) funded: U256,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TableState {
+    pub(super) reservation: Option<Reservation>,
+    pub(super) cadence_seconds: u32,
     /// The verifier that receives this scheme's tables on the AVS's chain. `None` if that chain is no destination.
     pub(super) destination: Option<Address>,
     /// The verifier of the checker, if that is deployed.
@@ -209,27 +222,24 @@ impl SetState {
         let avs = team.file.owner;
         let id = eigenlayer.operator_set;
         let set = || abi::OperatorSet { avs, id };
-        let registry = eigenlayer.registry.unwrap_or_default();
-        require_code(source, "eigenlayer.registry", registry).await?;
         if let Some(coordinator) = eigenlayer.rewards_coordinator {
             require_code(source, "eigenlayer.rewards-coordinator", coordinator).await?;
         }
         let at = source.head().await?.block.hash;
-        let allocations = read(source, registry, &abi::allocationManagerCall {}, at).await?;
-        let keys = read(source, registry, &abi::keyRegistrarCall {}, at).await?;
-        let permissions = read(source, registry, &abi::permissionControllerCall {}, at).await?;
-        let registrar = Deployment::registrar(&team.file, allocations, keys, id)?;
+        let (allocations, keys) = core_contracts(source, eigenlayer, at).await?;
+        let permissions = read(source, allocations, &abi::permissionControllerCall {}, at).await?;
+        let active_registrar = read(source, allocations, &abi::getAVSRegistrarCall { avs }, at).await?;
+        let is_reused =
+            eigenlayer.reuse_set && try_read(source, active_registrar, &operatorSetIdCall {}, at).await? == Some(id);
+        let registrar = match is_reused {
+            true => Deployment::existing(active_registrar),
+            false => Deployment::registrar(&team.file, allocations, keys, id)?,
+        };
 
         let mut strategies = None;
         if read(source, allocations, &abi::isOperatorSetCall { set: set() }, at).await? {
             strategies =
                 Some(read(source, allocations, &abi::getStrategiesInOperatorSetCall { set: set() }, at).await?);
-        }
-        let mut reservation = None;
-        if read(source, registry, &abi::hasActiveGenerationReservationCall { set: set() }, at).await? {
-            let calculator = read(source, registry, &abi::getOperatorTableCalculatorCall { set: set() }, at).await?;
-            let config = read(source, registry, &abi::getOperatorSetConfigCall { set: set() }, at).await?;
-            reservation = Some(Reservation { calculator, staleness_seconds: config.maxStalenessPeriod });
         }
         let slashing = match try_read(source, allocations, &abi::getSlasherCall { set: set() }, at).await? {
             Some(slasher) if strategies.is_none() || !slasher.is_zero() => Slashing::Exclusive(slasher),
@@ -240,23 +250,77 @@ impl SetState {
                 Slashing::Appointees(read(source, permissions, &call, at).await?)
             }
         };
-        let avs_at = team.chain.head().await?.block.hash;
+        let tables = match eigenlayer.registry {
+            Some(registry) => Some(TableState::read(team, registry, set(), checker, at).await?),
+            None => None,
+        };
+        let mut funded = U256::ZERO;
+        if tables.is_none() {
+            let refunded = try_read(source, checker.address, &refundedCall {}, at).await?.unwrap_or_default();
+            funded = source.balance_at(checker.address, at).await?.saturating_add(U256::from(refunded));
+        }
         let has_metadata = strategies.is_some() || has_metadata(source, allocations, avs, &slashing).await?;
         Ok(Self {
             allocations,
             keys,
             permissions,
             registrar: locate(source, lock, Contract::Registrar, registrar, kept).await?,
-            active_registrar: read(source, allocations, &abi::getAVSRegistrarCall { avs }, at).await?,
+            active_registrar,
             has_sets: !read(source, allocations, &abi::getOperatorSetCountCall { avs }, at).await?.is_zero(),
             has_metadata,
             strategies,
             curve: read(source, keys, &abi::getOperatorSetCurveTypeCall { set: set() }, at).await?,
-            reservation,
             slashing,
             unlisted: unlisted(source, allocations, &eigenlayer.strategies, at).await?,
-            cadence_seconds: read(source, registry, &abi::getTableUpdateCadenceCall {}, at).await?,
             deallocation_blocks: read(source, allocations, &abi::DEALLOCATION_DELAYCall {}, at).await?,
+            members: read(source, allocations, &abi::getMembersCall { set: set() }, at).await?.len(),
+            tables,
+            funded,
+        })
+    }
+}
+
+/// Returns the allocation manager and the key registrar.
+async fn core_contracts(
+    source: &EthereumChain,
+    eigenlayer: &EigenLayer,
+    at: B256,
+) -> Result<(Address, Address), TeamError> {
+    if let Some(registry) = eigenlayer.registry {
+        require_code(source, "eigenlayer.registry", registry).await?;
+        let allocations = read(source, registry, &abi::allocationManagerCall {}, at).await?;
+        return Ok((allocations, read(source, registry, &abi::keyRegistrarCall {}, at).await?));
+    }
+    let allocations = eigenlayer.allocation_manager.unwrap_or_default();
+    let keys = eigenlayer.key_registrar.unwrap_or_default();
+    require_code(source, "eigenlayer.allocation-manager", allocations).await?;
+    require_code(source, "eigenlayer.key-registrar", keys).await?;
+    if try_read(source, keys, &abi::allocationManagerCall {}, at).await? != Some(allocations) {
+        return Err(TeamError::KeyRegistrar(keys));
+    }
+    Ok((allocations, keys))
+}
+
+impl TableState {
+    async fn read(
+        team: &Team,
+        registry: Address,
+        set: abi::OperatorSet,
+        checker: &Deployment,
+        at: B256,
+    ) -> Result<Self, Error> {
+        let source = &team.source;
+        let set = || set.clone();
+        let mut reservation = None;
+        if read(source, registry, &abi::hasActiveGenerationReservationCall { set: set() }, at).await? {
+            let calculator = read(source, registry, &abi::getOperatorTableCalculatorCall { set: set() }, at).await?;
+            let config = read(source, registry, &abi::getOperatorSetConfigCall { set: set() }, at).await?;
+            reservation = Some(Reservation { calculator, staleness_seconds: config.maxStalenessPeriod });
+        }
+        let avs_at = team.chain.head().await?.block.hash;
+        Ok(Self {
+            reservation,
+            cadence_seconds: read(source, registry, &abi::getTableUpdateCadenceCall {}, at).await?,
             destination: destination(team, registry, at, avs_at).await?,
             checker_verifier: try_read(&team.chain, checker.address, &verifierCall {}, avs_at).await?,
         })

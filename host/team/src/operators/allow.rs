@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use eigenshift_chain::registry::snapshots::max_members;
 use eigenshift_types::Address;
 
 use super::RosterError;
 use super::snapshot::Snapshot;
 use crate::file::Operator;
-use crate::{Delivered, Delivery, Lock, Team, launch};
+use crate::{Delivered, Delivery, Lock, Team, TeamError, launch};
 
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
@@ -19,7 +20,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    fn problem(&self, has_tables: bool) -> Option<&'static str> {
+    fn problem(&self, has_set: bool) -> Option<&'static str> {
         let has_zero = self.operators.iter().chain(&self.sender).any(|address| address.is_zero());
         let problems = [
             (has_zero, "nobody has the key of the zero address: give the account's address"),
@@ -28,7 +29,7 @@ impl Admission {
                 "each operator has its own --sender: allow them one by one",
             ),
             (
-                self.stake.is_some() && has_tables,
+                self.stake.is_some() && has_set,
                 "in an operator set, the weight is the allocated stake: leave out --stake",
             ),
             (self.stake == Some(0), "an operator without stake cannot sign: give a --stake of at least 1"),
@@ -40,7 +41,7 @@ impl Admission {
 /// Delivers the transactions that are missing until these operators may register, and withdraws their ejection.
 #[eigenshift_env::boxed]
 pub async fn allow(team: &Team, admission: &Admission, delivery: &Delivery) -> Result<Delivered, RosterError> {
-    if let Some(fix) = admission.problem(team.file.registry_kind.has_tables()) {
+    if let Some(fix) = admission.problem(team.file.registry_kind.has_operator_set()) {
         return Err(RosterError::Arguments(fix));
     }
     team.wait_for_pending(delivery).await?;
@@ -48,6 +49,14 @@ pub async fn allow(team: &Team, admission: &Admission, delivery: &Delivery) -> R
     let snapshot = Snapshot::take(team, &lock).await?;
     if admission.sender.is_some() && !snapshot.has_fees().await? {
         return Err(RosterError::Arguments("the contract charges no fees, and refunds nobody: leave out --sender"));
+    }
+    if let Some(state) = &snapshot.stake {
+        // The registrar of a reused set has no limit of its own.
+        let max = max_members(state.terms.strategies.len());
+        let members = BTreeSet::from_iter(state.roster(&team.chain).await?.members);
+        if !admission.operators.is_subset(&members) && members.union(&admission.operators).count() > max {
+            return Err(TeamError::TooManyMembers(max).into());
+        }
     }
     let before = lock.clone();
     let mut operators = Vec::new();

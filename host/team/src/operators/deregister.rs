@@ -28,14 +28,14 @@ pub(super) async fn steps(
 ) -> Result<Vec<Step>, Error> {
     let source = &snapshot.team.source;
     let at = snapshot.source_head.block.hash;
-    let avs = set.tables.avs;
+    let avs = set.contracts.avs;
     let mut steps = Vec::new();
     let Some(controller) = Controller::find(source, snapshot.registry(), at).await? else { return Ok(steps) };
     let step = |what: &str, request| Step { what: what.to_owned(), chain_id: source.chain_id(), request };
     let what = |operator: Address| format!("deregister {operator} from the operator set");
     // Only an admin can appoint, and only an admin holds a permission that nobody grants.
     if !controller.allows(avs, avs, Permission::join(Address::ZERO)).await? {
-        let contracts = OperatorSetContracts::find(source, set.tables, at).await?;
+        let contracts = OperatorSetContracts::find(source, set.contracts, at).await?;
         for &operator in operators {
             if snapshot.is_registered(operator).await? {
                 steps.push(step(&what(operator), contracts.leave(operator)));
@@ -56,7 +56,7 @@ pub(super) async fn steps(
         steps.push(step("appoint the ejector", controller.appoint(avs, ejector, permission)));
     }
     for &operator in operators {
-        steps.push(Step::call(what(operator), source, ejector, &ejectCall { manager, id: set.tables.id, operator }));
+        steps.push(Step::call(what(operator), source, ejector, &ejectCall { manager, id: set.contracts.id, operator }));
     }
     steps.push(step("end the ejector's appointment", controller.revoke(avs, ejector, permission)));
     Ok(steps)

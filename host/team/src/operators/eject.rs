@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use eigenshift_chain::registry::snapshots::abi::{enrolCall, refreshCall};
+use eigenshift_chain::registry::snapshots::{MAX_ENROLMENTS, State};
 use eigenshift_chain::{Chain, Error};
-use eigenshift_types::{Address, TableRegistry};
+use eigenshift_types::{Address, TableRegistry, U256};
 
 use super::snapshot::{Snapshot, newest_time};
 use super::weights::{Margin, margin};
@@ -29,6 +31,8 @@ pub struct Ejection {
 pub enum Phase {
     /// The transactions that remove the operators are handed over.
     Removing,
+    /// The operators are deregistered, and the transactions that refresh the stake registry are handed over.
+    Refreshing,
     /// The operators are deregistered, but the newest table has one of them, or was computed before they left.
     AwaitingTable,
     /// The operators are deregistered, and the endpoint cannot tell who is in the newest table, or when they left.
@@ -44,7 +48,11 @@ impl Phase {
     #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
-            Self::Removing => "phase 1 of 3, removal: execute the transactions, then run this command again",
+            Self::Removing => "phase 1, removal: execute the transactions, then run this command again",
+            Self::Refreshing => {
+                "phase 2 of 2, refreshing the stake registry: until then the signature counts. A node does that within minutes, and any \
+                 account may execute the transactions. Then run this command again"
+            }
             Self::AwaitingTable => {
                 "phase 2 of 3, waiting for the next operator table: until then the signature can count, and so can the weight in the \
                  total. Run this command again when the table has arrived, or add --wait"
@@ -94,7 +102,40 @@ pub async fn eject(team: &Team, ejection: &Ejection, delivery: &Delivery) -> Res
         "its node keeps its place and its vote in the cluster until one operator runs `eigenshift cluster remove NODE`; \
          `eigenshift team status` shows the node's id",
     );
+    if let Some(state) = &snapshot.stake {
+        return refresh(team, state, &ejection.operators, delivery).await;
+    }
     end_signing(snapshot, &lock, ejection, delivery).await
+}
+
+/// Never shares a Safe's batch with the removal, which a colluder could then revert by registering without an enrolment.
+async fn refresh(
+    team: &Team,
+    state: &State,
+    operators: &BTreeSet<Address>,
+    delivery: &Delivery,
+) -> Result<Phase, RosterError> {
+    let chain = &team.chain;
+    if !is_any_counted(chain, state, operators).await? {
+        return Ok(Phase::Finished);
+    }
+    let enrol = |some: &[Address]| {
+        Step::call("enrol new members", chain, state.registry, &enrolCall { operators: some.to_vec() })
+    };
+    let mut steps: Vec<Step> = state.roster(chain).await?.unenrolled.chunks(MAX_ENROLMENTS).map(enrol).collect();
+    steps.push(Step::call("refresh the stake registry", chain, state.registry, &refreshCall {}));
+    team.deliver("refresh", &steps, delivery).await?;
+    let counts = is_any_counted(chain, &State::read(chain, state.registry).await?, operators).await?;
+    Ok(if counts { Phase::Refreshing } else { Phase::Finished })
+}
+
+async fn is_any_counted(chain: &dyn Chain, state: &State, operators: &BTreeSet<Address>) -> Result<bool, Error> {
+    for operator in operators {
+        if state.standing(chain, *operator).await?.counted > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Refuses a mistyped address, and an ejection after which nobody could answer.
@@ -117,6 +158,14 @@ async fn check(snapshot: &Snapshot<'_>, lock: &Lock, operators: &BTreeSet<Addres
     // An earlier ejection may still wait for the Safe's signatures.
     let leaving = leaving(snapshot, lock, operators, weights.keys().copied().collect()).await?;
     weights.retain(|operator, _| !leaving.contains(operator));
+    let remaining = weights.values().flatten().fold(U256::ZERO, |sum, weight| sum.saturating_add(weight.get()));
+    if let Some(min) =
+        snapshot.stake.as_ref().map(|state| state.terms.minTotalStake).filter(|min| remaining < U256::from(*min))
+    {
+        (team.progress)(&format!(
+            "warning: the remaining operators have less than {min} shares, so no question can be asked"
+        ));
+    }
     match margin(&weights, &settings.quorums) {
         Margin::Empty if could_answer || weights.is_empty() => return Err(RosterError::LastOperator),
         Margin::Needs(operator) => (team.progress)(&format!(
@@ -233,7 +282,7 @@ async fn end_signing(
     let Some(set) = snapshot.set else { return Ok(Phase::Finished) };
     let left_at = snapshot.left_at(&set, &ejection.operators).await?;
     let newest = loop {
-        let newest = snapshot.newest(&set.tables).await?;
+        let newest = snapshot.newest(&set.contracts).await?;
         let source_block = newest.table.as_ref().map_or(0, |table| table.source_block);
         let is_final = match newest.operators.as_ref().map(|operators| operators.is_disjoint(&ejection.operators)) {
             // After an older table, one that was computed while they were registered can still arrive.
@@ -247,7 +296,7 @@ async fn end_signing(
             None => return Ok(Phase::TableUnreadable),
         }
         (team.progress)("phase 2 of 3: waiting for the next operator table; it is safe to interrupt this command");
-        await_table(team, &set.tables, newest.time).await?;
+        await_table(team, &set.contracts, newest.time).await?;
         snapshot = Snapshot::take(team, lock).await?;
     };
     if newest.is_noted {

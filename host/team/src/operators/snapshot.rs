@@ -5,6 +5,8 @@ use std::path::Path;
 
 use alloy_sol_types::SolCall;
 use eigenshift_bls::Curve;
+use eigenshift_chain::registry::snapshots::State;
+use eigenshift_chain::registry::snapshots::abi::standingCall;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::registry::{self, MAX_OPERATORS};
@@ -16,7 +18,7 @@ use eigenshift_ledger::Settings;
 use eigenshift_service::block_time::BlockTime;
 use eigenshift_service::config::ClusterConfig;
 use eigenshift_types::avs_base::{avsSchemaOfCall, responseWindowCall};
-use eigenshift_types::{Address, B256, Quorums, Registry, Stake, TableRegistry};
+use eigenshift_types::{Address, B256, Quorums, Registry, Stake, StakeSet, TableRegistry};
 
 use super::rough_duration;
 use super::weights::Weights;
@@ -39,16 +41,19 @@ pub(crate) struct Snapshot<'a> {
     pub service_manager: Address,
     /// `None` for `operator-registry`.
     pub set: Option<SetContracts>,
+    /// Only for `stake-registry`.
+    pub stake: Option<State>,
 }
 
 /// An operator set, and its contracts on the chain where operators register.
 #[derive(Clone, Copy)]
 pub(crate) struct SetContracts {
-    pub tables: TableRegistry,
+    pub contracts: TableRegistry,
     pub registrar: Address,
     pub allocation_manager: Address,
     key_registrar: Address,
-    calculator: Address,
+    /// `None` for `stake-registry`.
+    calculator: Option<Address>,
 }
 
 /// The verifier's newest table.
@@ -96,20 +101,32 @@ impl<'a> Snapshot<'a> {
         let block_time = BlockTime::read(&team.chain).await;
         let head = team.chain.head().await?;
         let source_head = team.source.head().await?;
-        let mut snapshot = Self { team, head, source_head, block_time, checker, service_manager, set: None };
+        let mut snapshot =
+            Self { team, head, source_head, block_time, checker, service_manager, set: None, stake: None };
         if let Some(tables) = team.operator_set() {
             let calculator = abi::getOperatorTableCalculatorCall { set: abi_set(&tables) };
             let set = SetContracts {
-                tables,
+                contracts: tables,
                 registrar: deployed(&team.source, lock.registrar).await?,
                 allocation_manager: snapshot.on_source(tables.registry, &abi::allocationManagerCall {}).await?,
                 key_registrar: snapshot.on_source(tables.registry, &abi::keyRegistrarCall {}).await?,
-                calculator: snapshot.on_source(tables.registry, &calculator).await?,
+                calculator: Some(snapshot.on_source(tables.registry, &calculator).await?),
             };
-            if set.calculator.is_zero() {
+            if set.calculator == Some(Address::ZERO) {
                 return Err(TeamError::NotLaunched);
             }
             snapshot.set = Some(set);
+        } else if team.file.eigenlayer.is_some() {
+            let state = State::read(&team.chain, checker).await?;
+            let terms = &state.terms;
+            snapshot.set = Some(SetContracts {
+                contracts: StakeSet { registry: checker, avs: terms.avs, id: terms.operatorSetId }.contracts(),
+                registrar: deployed(&team.source, lock.registrar).await?,
+                allocation_manager: terms.allocationManager,
+                key_registrar: terms.keyRegistrar,
+                calculator: None,
+            });
+            snapshot.stake = Some(state);
         }
         Ok(snapshot)
     }
@@ -139,8 +156,11 @@ impl<'a> Snapshot<'a> {
     pub(crate) fn registry(&self) -> Registry {
         match self.set {
             None => Registry::OperatorRegistry(self.checker),
-            Some(set) if self.team.file.registry_kind.is_ecdsa() => Registry::EcdsaOperatorSet(set.tables),
-            Some(set) => Registry::OperatorSet(set.tables),
+            Some(SetContracts { contracts: TableRegistry { registry, avs, id, .. }, calculator: None, .. }) => {
+                Registry::StakeRegistry(StakeSet { registry, avs, id })
+            }
+            Some(set) if self.team.file.registry_kind.is_ecdsa() => Registry::EcdsaOperatorSet(set.contracts),
+            Some(set) => Registry::OperatorSet(set.contracts),
         }
     }
 
@@ -195,7 +215,7 @@ impl<'a> Snapshot<'a> {
     /// This project's registry holds a key exactly while its operator is registered.
     pub(crate) async fn has_key(&self, operator: Address) -> Result<bool, Error> {
         let Some(set) = self.set else { return self.is_registered(operator).await };
-        self.on_source(set.key_registrar, &abi::isRegisteredCall { set: abi_set(&set.tables), operator }).await
+        self.on_source(set.key_registrar, &abi::isRegisteredCall { set: abi_set(&set.contracts), operator }).await
     }
 
     /// Returns the stake that this project's registry gives an operator. `None` if it is zero.
@@ -213,7 +233,7 @@ impl<'a> Snapshot<'a> {
         Ok(self.is_refundable(Address::ZERO).await?.is_some())
     }
 
-    /// Returns the registered operators with their present weights, which the next table will have.
+    /// Returns the registered operators with their present weights, which the next table or snapshots will have.
     pub(crate) async fn weights(&self, quorums: &Quorums) -> Result<Weights, Error> {
         let Some(set) = self.set else {
             let chain = &self.team.chain;
@@ -223,9 +243,17 @@ impl<'a> Snapshot<'a> {
             return Ok(found.operators.into_iter().map(|operator| (operator.address, operator.stakes)).collect());
         };
         let members =
-            self.on_source(set.allocation_manager, &abi::getMembersCall { set: abi_set(&set.tables) }).await?;
+            self.on_source(set.allocation_manager, &abi::getMembersCall { set: abi_set(&set.contracts) }).await?;
+        let Some(calculator) = set.calculator else {
+            let mut weights = Weights::new();
+            for operator in members.into_iter().take(MAX_OPERATORS) {
+                let standing = self.on_chain(self.checker, &standingCall { operator }).await?;
+                weights.insert(operator, vec![Stake::from(standing.slashable.to::<u128>())]);
+            }
+            return Ok(weights);
+        };
         let found =
-            self.on_source(set.calculator, &abi::getOperatorSetWeightsCall { set: abi_set(&set.tables) }).await?;
+            self.on_source(calculator, &abi::getOperatorSetWeightsCall { set: abi_set(&set.contracts) }).await?;
         if members.len().max(found.operators.len()) > MAX_OPERATORS {
             return Err(Error::TooLarge { max: MAX_OPERATORS, unit: "operators" });
         }
@@ -237,6 +265,12 @@ impl<'a> Snapshot<'a> {
             weights.insert(operator, quorums.numbers.iter().map(weight).collect());
         }
         Ok(weights)
+    }
+
+    /// Whether an operator has stake in the newest snapshot of a `StakeRegistry`. `None` for other kinds.
+    pub(crate) async fn is_counted(&self, operator: Address) -> Result<Option<bool>, Error> {
+        let Some(state) = &self.stake else { return Ok(None) };
+        Ok(Some(state.standing(&self.team.chain, operator).await?.counted > 0))
     }
 
     pub(crate) async fn newest(&self, set: &TableRegistry) -> Result<Newest, Error> {
@@ -266,7 +300,7 @@ impl<'a> Snapshot<'a> {
         let mut last = 0;
         for &operator in operators {
             let allocations = Allocations { source: &self.team.source, manager: set.allocation_manager, operator };
-            match allocations.until_joining(&set.tables).await {
+            match allocations.until_joining(&set.contracts).await {
                 Ok(Wait::No) => {}
                 // An operator is slashable up to and including the block of its deregistration plus the delay.
                 Ok(Wait::Until(block)) => last = block.saturating_sub(u64::from(delay) + 1).max(last),
@@ -282,7 +316,7 @@ impl<'a> Snapshot<'a> {
         let set = self.set?;
         let allocations = Allocations { source: &self.team.source, manager: set.allocation_manager, operator };
         // The search needs block overrides. An endpoint that refuses them must not fail the command.
-        let until = match allocations.until_joining(&set.tables).await.unwrap_or(Wait::Unknown) {
+        let until = match allocations.until_joining(&set.contracts).await.unwrap_or(Wait::Unknown) {
             Wait::No | Wait::Forever => return None,
             Wait::Until(block) => {
                 let blocks = block.saturating_sub(self.source_head.block.number);

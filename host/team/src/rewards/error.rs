@@ -13,7 +13,7 @@ use crate::TeamError;
 pub enum RewardsError {
     #[error(transparent)]
     Team(#[from] TeamError),
-    /// EigenLayer pays only the members of operator sets.
+    /// A reward plan takes its weights from a table calculator.
     #[error(
         "EigenLayer's rewards need the registry-kind operator-set or ecdsa-operator-set: pay these operators by \
          token transfers instead"

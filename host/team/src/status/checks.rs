@@ -1,5 +1,6 @@
 //! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
 
+use eigenshift_chain::registry::snapshots::Problem;
 use eigenshift_engine::logic::observed::max_value_bytes;
 use eigenshift_service::confirmations::outlast_window;
 use eigenshift_service::diagnosis::{describe_counts, enumerate};
@@ -97,6 +98,7 @@ checklist! {
     "refunds" => refunds,
     "margin" => margin_of_senders,
     "operators" => operators,
+    "stake" => stake,
     "table" => table,
     "ejected" => ejected,
     "descriptor" => descriptor,
@@ -267,6 +269,24 @@ fn operators(facts: &Facts) -> Outcome {
     }
 }
 
+fn stake(facts: &Facts) -> Outcome {
+    const FIX: &str = "see docs/reference/stake-registry.md";
+    let Some(state) = &facts.stake else { return ok("not needed with this registry") };
+    let problems = state.problems();
+    let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    if problems.iter().any(Problem::stops_questions) {
+        return failure(text, FIX);
+    }
+    if !problems.is_empty() {
+        return warning(text, FIX);
+    }
+    let has_stake = |operator: &OperatorFacts| operator.weights.iter().any(|weight| !weight.get().is_zero());
+    match those(facts, |operator| has_stake(operator) && operator.is_in_table == Some(false)) {
+        Some(names) => unchecked(format!("the stake of {names} does not count yet"), "look again after the warm-up"),
+        None => ok("the registry is fresh, and can refund its refreshes"),
+    }
+}
+
 fn table(facts: &Facts) -> Outcome {
     const TRANSPORT: &str = "ask Eigen Labs why no table arrives, and check that the calculator answers";
     if !facts.registry_kind.has_tables() {
@@ -301,6 +321,9 @@ fn ejected(facts: &Facts) -> Outcome {
         return failure(format!("still allowed or registered: {names}"), EJECT);
     }
     if let Some(names) = those(facts, |operator| operator.is_ejected && operator.is_in_table == Some(true)) {
+        if facts.stake.is_some() {
+            return failure(format!("still in the newest snapshot, and able to sign: {names}"), EJECT);
+        }
         return warning(
             format!("still in the newest table, and able to sign: {names}"),
             format!("after the next table, {EJECT}"),

@@ -59,9 +59,11 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let mut slashing = Vec::new();
     let mut newest = None;
     if let Some(set) = snapshot.set {
-        let text = Slashing::read(&team.source, set.tables, snapshot.source_head.block.hash).await?.to_string();
+        let text = Slashing::read(&team.source, set.contracts, snapshot.source_head.block.hash).await?.to_string();
         slashing = text.lines().map(one_line).collect();
-        newest = Some(snapshot.newest(&set.tables).await?);
+    }
+    if let Some(tables) = snapshot.registry().tables() {
+        newest = Some(snapshot.newest(&tables).await?);
     }
     let operators = operators(&snapshot, &lock, &settings.quorums, newest.as_ref()).await?;
     let expected = operators.iter().filter(|operator| operator.is_allowed || operator.is_registered).count();
@@ -94,6 +96,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         margin: forecast.to_string(),
         margin_gaps: forecast.gaps.iter().map(ToString::to_string).collect(),
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
+        stake: snapshot.stake.clone(),
         operators,
         events_only: file.events_only,
         publishers: Publishers { accounts: accounts(&file.publishers), threshold: file.publisher_threshold() },
@@ -238,7 +241,7 @@ async fn operators(
             is_registered: snapshot.is_registered(address).await?,
             has_key: snapshot.has_key(address).await?,
             weights: weights.get(&address).cloned().unwrap_or_default(),
-            is_in_table: in_table.map(|operators| operators.contains(&address)),
+            is_in_table: snapshot.is_counted(address).await?.or(in_table.map(|operators| operators.contains(&address))),
             sender,
             is_refunded: match sender {
                 Some(sender) => snapshot.is_refundable(sender).await?,
@@ -252,7 +255,7 @@ async fn operators(
 /// Returns the keys in which a descriptor differs from the launch.
 fn differences(snapshot: &Snapshot<'_>, descriptor: &Descriptor) -> Vec<&'static str> {
     let file = &snapshot.team.file;
-    let set = snapshot.set.map(|set| set.tables);
+    let set = snapshot.set.map(|set| set.contracts);
     let avs = descriptor.eigenlayer_avs.unwrap_or(descriptor.service_manager);
     let agreements = [
         ("id", descriptor.id == file.id),
@@ -260,7 +263,7 @@ fn differences(snapshot: &Snapshot<'_>, descriptor: &Descriptor) -> Vec<&'static
         ("service-manager", descriptor.service_manager == snapshot.service_manager),
         ("registry", descriptor.registry == snapshot.registry().address()),
         ("registry-kind", descriptor.registry_kind == file.registry_kind),
-        ("verifier", descriptor.verifier == set.map(|set| set.verifier)),
+        ("verifier", descriptor.verifier == snapshot.registry().tables().map(|set| set.verifier)),
         ("operator-set", descriptor.operator_set == set.map_or(0, |set| set.id)),
         ("eigenlayer-avs", set.is_none_or(|set| set.avs == avs)),
         ("events-only", descriptor.events_only == file.events_only),

@@ -32,10 +32,18 @@ pub(super) fn admins(facts: &Facts) -> Outcome {
     let others = without_delay(facts).filter(|admin| *admin != facts.owner.address);
     let names: Vec<String> = others.map(|admin| admin.to_string()).collect();
     if !names.is_empty() {
+        let power = if facts.stake.is_some() { "choose the operators" } else { "answer without stake" };
         return warning(
-            format!("besides the owner, these can answer without stake: {}", enumerate(&names)),
+            format!("besides the owner, these can {power}: {}", enumerate(&names)),
             "remove them, unless each is as safe as the owner",
         );
+    }
+    match facts.authority.is_ownerless {
+        Some(true) => return ok("within the AVS, nobody can answer without stake"),
+        Some(false) => {
+            return unchecked("the registry is not this release's", "make sure that a release has deployed it");
+        }
+        None => {}
     }
     match facts.authority.calculator.filter(|calculator| !is_standard_calculator(*calculator)) {
         Some(calculator) => unchecked(

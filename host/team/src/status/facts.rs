@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_chain::registry::snapshots;
 use eigenshift_engine::status::TallyStatus;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_service::authority::Authority;
@@ -43,6 +44,8 @@ pub struct Facts {
     pub margin_gaps: Vec<String>,
     /// `None` if the verifier has no table with operators, and for `operator-registry`.
     pub table: Option<TableFacts>,
+    /// Only for `stake-registry`.
+    pub stake: Option<snapshots::State>,
     /// Those in the launch file, the lock, the registry or the newest table.
     pub operators: Vec<OperatorFacts>,
     /// As in the launch file.
@@ -137,7 +140,7 @@ pub struct OperatorFacts {
     pub has_key: bool,
     /// Its present weight in each of the cluster's quorums. Empty if it is not registered.
     pub weights: Vec<Stake>,
-    /// `None` for `operator-registry`, and if the endpoint has pruned the state from which the table was computed.
+    /// Whether the newest table or snapshot has it. `None` for `operator-registry`, and if the endpoint has pruned the state from which the table was computed.
     pub is_in_table: Option<bool>,
     /// As in the launch file.
     pub sender: Option<Address>,

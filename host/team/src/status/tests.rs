@@ -89,6 +89,7 @@ fn ready() -> Facts {
             plugin: Some(structs(1, "a")),
         },
         state: None,
+        stake: None,
         slashing: Vec::new(),
         table: Some(TableFacts {
             time: 1,

@@ -199,14 +199,14 @@ async fn describe(
     members.sort_by_key(|member| member.senders.is_empty());
     let join: Vec<String> = members.into_iter().filter_map(Member::url).take(MAX_MEMBER_URLS).cloned().collect();
     let registry = snapshot.registry();
-    let set = team.operator_set();
+    let set = registry.operator_set();
     Ok(Descriptor {
         id: file.id.clone(),
         chain_id: file.chain_id,
         service_manager: snapshot.service_manager,
         registry: registry.address(),
         registry_kind: file.registry_kind,
-        verifier: set.map(|set| set.verifier),
+        verifier: registry.tables().map(|set| set.verifier),
         operator_set: set.map_or(0, |set| set.id),
         eigenlayer_avs: set.map(|set| set.avs),
         events_only: file.events_only,

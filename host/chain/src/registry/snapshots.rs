@@ -1,0 +1,236 @@
+//! Reads a `StakeRegistry`, and finds the transactions that keep it fresh.
+//!
+//! Its operators are read like those of an `OperatorRegistry`: see [`answer`](super::answer).
+
+use alloy_primitives::{Address, B256, U256};
+use alloy_sol_types::{SolCall, SolError, SolValue, sol};
+use eigenshift_types::{Amount, duration};
+use serde::Serialize;
+
+pub use self::abi::Terms;
+use super::{decode, read};
+use crate::deploy::{FACTORY, init_code};
+use crate::{Chain, Error, GasPrice, Header, TransactionRequest};
+
+const COMPILED: &str = include_str!("../../../../contracts/out/StakeRegistry.json");
+
+/// With these, the costliest refresh fits a transaction under Amsterdam.
+const MAX_MEMBERS: usize = 200;
+const MAX_ALLOCATIONS: usize = 600;
+/// In one transaction. Each takes a million gas under Amsterdam.
+pub const MAX_ENROLMENTS: usize = 8;
+/// `UpkeepRefunds.MAX_TIP`, in wei.
+const MAX_REFUNDED_TIP: u128 = 2_000_000_000;
+/// A renewal is due before this, whatever the registry's grace is.
+const WARNING_SECONDS: u64 = 60 * 3600;
+
+pub mod abi {
+    #![allow(missing_docs, reason = "the macro's items mirror the contract's interface")]
+    use super::sol;
+
+    sol! {
+        #[derive(Debug, PartialEq, Eq)]
+        struct Terms {
+            address allocationManager;
+            address keyRegistrar;
+            address avs;
+            uint32 operatorSetId;
+            address[] strategies;
+            uint96 minTotalStake;
+            uint32 warmUp;
+            uint32 grace;
+            uint96 dailyRefunds;
+        }
+
+        error NothingToMaintain();
+
+        function terms() returns (Terms);
+        function grace() returns (uint32);
+        function refunded() returns (uint128);
+        function state() returns (uint32 sequence, uint64 expiry, uint96 total, uint256 balance);
+        function roster() returns (address[] members, address[] unenrolled);
+        function standing(address operator) returns (uint96 slashable, uint96 counted, uint40 warmAt);
+        function enrol(address[] operators);
+        function refresh();
+        function maintain(uint32 seen, address[] operators) returns (uint64 gasUsed, uint256 allowance);
+    }
+}
+
+/// The most members that a refresh can read.
+#[must_use]
+pub fn max_members(strategies: usize) -> usize {
+    MAX_MEMBERS.min(MAX_ALLOCATIONS / strategies.max(1))
+}
+
+impl Terms {
+    /// Returns the creation code with its argument. A launch deploys it through the CREATE2 factory, with a salt of zero.
+    pub fn creation(&self) -> Result<Vec<u8>, Error> {
+        Ok([&init_code(COMPILED)?[..], &self.abi_encode()].concat())
+    }
+
+    /// Whether the contract at `registry` is this release's, with these terms. Any contract can imitate the getters.
+    #[must_use]
+    pub fn are_those_of(&self, registry: Address) -> bool {
+        self.creation().is_ok_and(|code| FACTORY.create2_from_code(B256::ZERO.0, code) == registry)
+    }
+}
+
+/// A registry at one block. Times are in Unix seconds, and stakes in shares.
+#[derive(Clone, Debug, Serialize)]
+pub struct State {
+    pub registry: Address,
+    #[serde(skip)]
+    pub terms: Terms,
+    #[serde(skip)]
+    pub head: Header,
+    /// Counts enrolments and refreshes.
+    pub sequence: u32,
+    /// The last time for a new question, unless somebody refreshes. Zero before the first refresh.
+    pub expiry: u64,
+    /// Zero below the minimum.
+    pub total: U256,
+    /// For refunds, in wei.
+    pub balance: U256,
+}
+
+/// What stops a registry's answers, now or soon.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Problem {
+    #[error(
+        "less than the minimum of {min} shares counts in the stake registry, so no question can be asked: operators must register \
+         and allocate stake, which counts after a refresh and a warm-up of {}", duration::text(u64::from(*.warm_up) * 1000)
+    )]
+    BelowMinimum { min: U256, warm_up: u32 },
+    #[error("the stake registry has expired, so no question can be asked: run `eigenshift registry refresh`")]
+    Expired,
+    #[error(
+        "the stake registry expires in {hours} hours, and no node has renewed it: run `eigenshift registry refresh`"
+    )]
+    ExpiresSoon { hours: u64 },
+    #[error("the stake registry has only {balance} left to refund its refreshes: send ether to {registry}")]
+    LowBalance { registry: Address, balance: Amount },
+}
+
+impl Problem {
+    /// Whether the contract refuses questions now.
+    #[must_use]
+    pub const fn stops_questions(&self) -> bool {
+        matches!(self, Self::BelowMinimum { .. } | Self::Expired)
+    }
+}
+
+/// One account's stake, in shares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// What a refresh would read now.
+    pub slashable: u128,
+    /// In the newest snapshot.
+    pub counted: u128,
+    /// The time from which a refresh counts its pending increase.
+    pub warm_at: Option<u64>,
+}
+
+/// A transaction that the registry needs.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// An imperative phrase.
+    pub what: &'static str,
+    pub request: TransactionRequest,
+    pub gas: u64,
+    /// The most that is refunded, in wei.
+    pub allowance: U256,
+}
+
+impl Job {
+    /// What it costs if it is mined in the next block, whose base fee may be an eighth higher.
+    #[must_use]
+    pub fn cost(&self, price: GasPrice) -> U256 {
+        U256::from(self.gas) * U256::from(price.total().saturating_add(price.base_fee / 8))
+    }
+
+    /// The part of [`Self::cost`] that is not refunded.
+    #[must_use]
+    pub fn loss(&self, price: GasPrice) -> U256 {
+        let refunded = self.cost(GasPrice { tip: price.tip.min(MAX_REFUNDED_TIP), ..price });
+        self.cost(price) - refunded.min(self.allowance)
+    }
+}
+
+impl State {
+    #[eigenshift_env::boxed]
+    pub async fn read(chain: &dyn Chain, registry: Address) -> Result<Self, Error> {
+        let head = chain.head().await?;
+        let terms = read(chain, registry, &abi::termsCall {}, head.block.hash).await?;
+        let abi::stateReturn { sequence, expiry, total, balance } =
+            read(chain, registry, &abi::stateCall {}, head.block.hash).await?;
+        Ok(Self { registry, terms, head, sequence, expiry, total: U256::from(total), balance })
+    }
+
+    #[must_use]
+    pub const fn seconds_left(&self) -> u64 {
+        self.expiry.saturating_sub(self.head.timestamp)
+    }
+
+    /// Returns the problems, the worst first.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Problem> {
+        let Self { registry, terms, balance, .. } = self;
+        let stake = match self.seconds_left() {
+            _ if self.total.is_zero() => {
+                Some(Problem::BelowMinimum { min: U256::from(terms.minTotalStake), warm_up: terms.warmUp })
+            }
+            0 => Some(Problem::Expired),
+            seconds => (seconds < WARNING_SECONDS).then_some(Problem::ExpiresSoon { hours: seconds / 3600 }),
+        };
+        let is_low = *balance < U256::from(terms.dailyRefunds);
+        let funds = is_low.then_some(Problem::LowBalance { registry: *registry, balance: Amount(*balance) });
+        stake.into_iter().chain(funds).collect()
+    }
+
+    #[eigenshift_env::boxed]
+    pub async fn standing(&self, chain: &dyn Chain, operator: Address) -> Result<Standing, Error> {
+        let found = read(chain, self.registry, &abi::standingCall { operator }, self.head.block.hash).await?;
+        let warm_at = Some(found.warmAt.to()).filter(|time| *time != 0);
+        Ok(Standing { slashable: found.slashable.to(), counted: found.counted.to(), warm_at })
+    }
+
+    /// Returns the set's members, and those of them that need an enrolment.
+    #[eigenshift_env::boxed]
+    pub async fn roster(&self, chain: &dyn Chain) -> Result<abi::rosterReturn, Error> {
+        read(chain, self.registry, &abi::rosterCall {}, self.head.block.hash).await
+    }
+
+    /// Simulates the next transaction: an enrolment if there are `unenrolled` members, and otherwise a refresh. `None` if the registry
+    /// needs none.
+    #[eigenshift_env::boxed]
+    pub async fn job(&self, chain: &dyn Chain, unenrolled: &[Address]) -> Result<Option<Job>, Error> {
+        let operators = unenrolled.iter().copied().take(MAX_ENROLMENTS).collect();
+        let request =
+            TransactionRequest::call(self.registry, abi::maintainCall { seen: self.sequence, operators }.abi_encode());
+        let reply = match chain.call(self.registry, request.data.clone(), self.head.block.hash).await {
+            Err(Error::Reverted(reason)) if reason[..] == abi::NothingToMaintain::SELECTOR => return Ok(None),
+            reply => decode::<abi::maintainCall>(self.registry, &reply?)?,
+        };
+        let what =
+            if unenrolled.is_empty() { "refresh the stake registry" } else { "enrol members in the stake registry" };
+        Ok(Some(Job { what, request, gas: reply.gasUsed, allowance: reply.allowance }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_loses_what_exceeds_the_allowance_or_the_refunded_tip() {
+        let job = |allowance: u128| Job {
+            what: "",
+            request: TransactionRequest::default(),
+            gas: 10,
+            allowance: U256::from(allowance),
+        };
+        let price = GasPrice { base_fee: 80, tip: 10 };
+        assert_eq!([1000, 999].map(|allowance| job(allowance).loss(price)), [0, 1].map(U256::from));
+        assert_eq!(job(u128::MAX).loss(GasPrice { tip: MAX_REFUNDED_TIP + 3, ..price }), U256::from(30));
+    }
+}

@@ -1,0 +1,209 @@
+//! Keeps the `StakeRegistry` of each of a node's AVSs fresh, and reports its state.
+//!
+//! The members take turns, and the registry refunds them. This is no part of the engine: it has its own account, so that a refresh never
+//! holds up an answer's nonce or uses its budget. Its failures appear as warnings, and never stop the AVS.
+//!
+//! - this module: one loop for each AVS.
+//! - `next`: the pure rules.
+
+mod next;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::deploy::send_and_wait;
+use eigenshift_chain::development::is_development_chain;
+use eigenshift_chain::registry::snapshots::State;
+use eigenshift_chain::{Chain, Error, Signer};
+use eigenshift_engine::status::UpkeepStatus;
+use eigenshift_env::json_file::{JsonFile, WriteError};
+use eigenshift_node::Node;
+use eigenshift_types::{Address, Amount, AvsId, U256};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use self::next::{Action, View, next, rank};
+
+/// A check takes four calls, of which one reads every member's stake.
+const CHECK_INTERVAL: Duration = Duration::from_secs(120);
+const DEVELOPMENT_INTERVAL: Duration = Duration::from_secs(1);
+/// 0.02 ether.
+pub(crate) const DEFAULT_LIMIT_WEI: u64 = 20_000_000_000_000_000;
+/// Each replacement of a stuck transaction raises its fees by an eighth.
+const MAX_BUMP: u32 = 6;
+const DAY_SECONDS: u64 = 86_400;
+
+/// Why a stake registry is not refreshed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum UpkeepError {
+    /// `upkeep-key` is the key that sends the AVS's answers, which would wait for its nonce.
+    #[error("`upkeep-key` is that of the sender {0}: give it an account of its own")]
+    SharedAccount(Address),
+    /// The registry's balance or its daily cap is used up, or the chain's tip is above 2 gwei. Nodes then refresh it only in the last two
+    /// days before it expires.
+    #[error(
+        "the stake registry would not refund {0} of its next transaction: fund it, or run `eigenshift registry refresh`"
+    )]
+    NotRefunded(Amount),
+    /// The node has reached `max-upkeep-per-day`, or the next transaction would exceed it.
+    #[error("upkeep would cost more than {0} today: raise `max-upkeep-per-day`, or fund the stake registry")]
+    Limit(Amount),
+    /// `registry refresh` was given an AVS with another kind of registry.
+    #[error("this AVS has no `stake-registry`, so it needs no refresh: check the descriptor")]
+    OtherRegistry,
+    /// The endpoint has failed, the upkeep account has no ether, or the transaction has reverted.
+    #[error("the stake registry cannot be kept fresh: {0}")]
+    Chain(#[from] Error),
+    /// The record of today's unrefunded upkeep cannot be written.
+    #[error("the stake registry cannot be kept fresh: {0}; free up disk space, or repair the disk")]
+    Disk(#[from] WriteError),
+}
+
+impl UpkeepError {
+    /// Returns the stable, machine-readable name of the error.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::SharedAccount(_) => "upkeep-shared-account",
+            Self::NotRefunded(_) => "upkeep-not-refunded",
+            Self::Limit(_) => "upkeep-limit",
+            Self::OtherRegistry => "upkeep-other-registry",
+            Self::Chain(_) => "upkeep-chain",
+            Self::Disk(_) => "upkeep-disk",
+        }
+    }
+}
+
+/// What a node has paid without a refund on one day of the chain's clock.
+#[derive(Default, Serialize, Deserialize)]
+struct Losses {
+    day: u64,
+    wei: U256,
+}
+
+/// The upkeep of one AVS's registry.
+pub(crate) struct Upkeep {
+    pub avs: AvsId,
+    pub chain: Arc<dyn Chain>,
+    pub registry: Address,
+    pub operator: Address,
+    /// Without one, the node only watches.
+    pub account: Option<Arc<dyn Signer>>,
+    pub limit: U256,
+    pub losses: JsonFile,
+}
+
+/// What one check leaves for the next.
+#[derive(Default)]
+struct Progress {
+    /// The registry's sequence, and the checks that have found a need since it last changed.
+    need: (u32, usize),
+    /// Whether this node has sent the last transaction. It then goes on, because an enrolment is followed by a refresh.
+    has_turn: bool,
+    /// The nonce of a transaction that was not mined in time, and the bump of its replacement.
+    stuck: Option<(u64, u32)>,
+}
+
+impl Upkeep {
+    async fn run(self, node: Node) {
+        let is_development = is_development_chain(self.chain.chain_id());
+        let interval = if is_development { DEVELOPMENT_INTERVAL } else { CHECK_INTERVAL };
+        let clock = &self.losses.env.clock;
+        let mut progress = Progress::default();
+        let mut status = UpkeepStatus::default();
+        loop {
+            let Some(handle) = node.running(&self.avs) else {
+                clock.sleep(DEVELOPMENT_INTERVAL).await;
+                continue;
+            };
+            let earlier = std::mem::take(&mut status.warnings);
+            let outcome = self.check(&mut status, &mut progress, interval).await;
+            status.warnings.extend(outcome.err().map(|error| error.to_string()));
+            for warning in status.warnings.iter().filter(|_| status.warnings.len() > earlier.len()) {
+                tracing::warn!("{warning}");
+            }
+            handle.set_upkeep(status.clone());
+            drop(handle);
+            if !progress.has_turn {
+                clock.sleep(interval).await;
+            }
+        }
+    }
+
+    async fn check(
+        &self,
+        status: &mut UpkeepStatus,
+        progress: &mut Progress,
+        interval: Duration,
+    ) -> Result<(), UpkeepError> {
+        let has_turn = std::mem::take(&mut progress.has_turn);
+        let chain = &*self.chain;
+        let state = State::read(chain, self.registry).await?;
+        let percent = (state.balance.saturating_mul(U256::from(100))).checked_div(U256::from(state.terms.dailyRefunds));
+        *status = UpkeepStatus {
+            expiry: Some(state.expiry).filter(|expiry| *expiry != 0),
+            has_stake: Some(!state.total.is_zero()),
+            funded_percent: percent.map(|percent| percent.saturating_to()),
+            warnings: state.problems().iter().map(ToString::to_string).collect(),
+        };
+        let Some(account) = &self.account else { return Ok(()) };
+        let roster = state.roster(chain).await?;
+        let Some(job) = state.job(chain, &roster.unenrolled).await? else {
+            progress.need = (state.sequence, 0);
+            return Ok(());
+        };
+        let checks = if progress.need.0 == state.sequence { progress.need.1 } else { 0 };
+        progress.need = (state.sequence, checks + 1);
+        let price = chain.gas_price().await?.ok_or(Error::Unusable("the chain has no gas price".to_owned()))?;
+        let day = state.head.timestamp / DAY_SECONDS;
+        let lost_today = self.losses.read::<Losses>().await.filter(|losses| losses.day == day).unwrap_or_default().wei;
+        let view = View {
+            rank: if has_turn { 0 } else { rank(&roster.members, self.operator, state.sequence) },
+            checks,
+            seconds_left: state.seconds_left(),
+            loss: job.loss(price),
+            lost_today,
+            limit: self.limit,
+        };
+        match next(view) {
+            Action::AwaitTurn => return Ok(()),
+            Action::Refuse(why) => return Err(why),
+            Action::Send => {}
+        }
+        let record = async |loss: U256| self.losses.write(&Losses { day, wei: lost_today.saturating_add(loss) }).await;
+        let nonce = chain.transaction_count(account.address()).await?;
+        let bump = progress.stuck.filter(|(stuck, _)| *stuck == nonce).map_or(0, |(_, bump)| bump);
+        let transaction = chain.prepare(account.as_ref(), &job.request, nonce, bump).await?;
+        // A replacement is counted already.
+        if !view.loss.is_zero() && bump == 0 {
+            record(view.loss).await?;
+        }
+        progress.stuck = Some((nonce, MAX_BUMP.min(bump + 1)));
+        tracing::info!(tx = %transaction.hash, "{}", job.what);
+        let receipt = send_and_wait(chain, &self.losses.env, &transaction, interval.max(CHECK_INTERVAL / 4)).await?;
+        if !receipt.success {
+            record(U256::from(receipt.gas_used) * U256::from(price.total())).await?;
+            return Err(Error::TransactionFailed(receipt.tx).into());
+        }
+        // Behind a load balancer, the next read may miss the transaction.
+        progress.has_turn = chain.head().await?.block.number >= receipt.block.number;
+        Ok(())
+    }
+}
+
+/// `starts` receives the upkeep of each AVS that starts, and replaces that AVS's earlier one. Dropping the future stops all of them.
+pub(crate) async fn run_all(node: Node, mut starts: mpsc::UnboundedReceiver<Upkeep>) {
+    // A `JoinSet` aborts its task when it is dropped.
+    let mut running: BTreeMap<AvsId, JoinSet<()>> = BTreeMap::new();
+    while let Some(upkeep) = starts.recv().await {
+        let span = tracing::error_span!("avs", avs = %upkeep.avs);
+        let mut task = JoinSet::new();
+        let avs = upkeep.avs.clone();
+        task.spawn(upkeep.run(node.clone()).instrument(span));
+        running.insert(avs, task);
+    }
+}
