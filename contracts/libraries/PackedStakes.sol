@@ -29,17 +29,18 @@ library PackedStakes {
 
     function inWord(uint256 word, uint256 position) internal pure returns (uint32) {
         // forge-lint: disable-next-line(unsafe-typecast)
-        return uint32(word >> ((position % PER_WORD) << 5));
+        return uint32(word >> ((position & 7) << 5));
     }
 
     /// @dev Zero beyond the end.
     function get(uint256[] memory words, uint256 position) internal pure returns (uint32) {
-        return position / PER_WORD < words.length ? inWord(words[position / PER_WORD], position) : 0;
+        uint256 index = position >> 3;
+        return index < words.length ? inWord(words[index], position) : 0;
     }
 
     /// @dev The position must be empty.
     function set(uint256[] memory words, uint256 position, uint32 encoded) internal pure {
-        words[position / PER_WORD] |= uint256(encoded) << ((position % PER_WORD) << 5);
+        words[position >> 3] |= uint256(encoded) << ((position & 7) << 5);
     }
 
     /// @dev `shorter` counts as zero beyond its end.

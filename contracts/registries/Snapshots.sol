@@ -6,6 +6,9 @@ import {ICertificateChecker} from "../interfaces/ICertificateChecker.sol";
 import {BN254} from "../libraries/BN254.sol";
 import {PackedStakes} from "../libraries/PackedStakes.sol";
 
+// Durations are hours or days, so a validator gains nothing from the block's time.
+// forge-lint: disable-start(block-timestamp)
+
 /// @title Checks BN254 certificates against expiring snapshots of the operators' stakes
 /// @notice Nodes read it like an `OperatorRegistry` with the single quorum 0, and proofs have the same encoding. The
 /// inheriting contract decides where keys and stakes come from.
@@ -17,7 +20,7 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
     /// @param fromBlock the first block whose questions use it
     /// @param validUntil the last block time at which it accepts a certificate
     /// @param total zero if it certifies nothing, although its seats may have stake
-    /// @param apkVersion the number of the snapshot with which its operators last changed
+    /// @param apkVersion the number of the snapshot with which a seat last got or lost all its stake
     /// @param words the length of its packed stakes
     struct Snapshot {
         uint32 number;
@@ -36,6 +39,13 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 lastSnapshot;
         BN254.G1Point g1;
         BN254.G2Point g2;
+    }
+
+    /// @dev A seat that a key had before its present one, as in `Key`.
+    struct FormerSeat {
+        uint16 seat;
+        uint32 firstSnapshot;
+        uint32 lastSnapshot;
     }
 
     /// @notice As in `OperatorRegistry`. `pubkeyG2` is zero for an operator that cannot sign.
@@ -82,6 +92,7 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
     mapping(uint256 number => mapping(uint256 position => uint256)) private _words;
     mapping(uint256 version => BN254.G1Point) private _apks;
     mapping(bytes32 id => Key) internal _keys;
+    mapping(bytes32 id => FormerSeat[]) private _formerSeats;
     /// @dev The key that has each seat now. No key has the seat 0.
     mapping(uint256 seat => bytes32) internal _ids;
 
@@ -109,7 +120,10 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 referenceBlockNumber,
         bytes calldata proof
     ) external view returns (uint96[] memory signedStakes, uint96[] memory totalStakes) {
-        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) revert EmptyQuorum(uint8(bytes1(quorumNumbers)));
+        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) {
+            // forge-lint: disable-next-line(unsafe-typecast)
+            revert EmptyQuorum(uint8(bytes1(quorumNumbers)));
+        }
         if (referenceBlockNumber >= block.number) revert InvalidReferenceBlock(referenceBlockNumber, block.number);
         Snapshot memory snapshot = _at(referenceBlockNumber);
         if (snapshot.total == 0) revert EmptyQuorum(0);
@@ -156,7 +170,8 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
 
     /// @notice Does the same for the sum of the keys.
     function apkAt(uint8 quorum, uint32 blockNumber) external view returns (BN254.G1Point memory apk) {
-        if (quorum == 0) apk = _apks[_at(blockNumber).apkVersion];
+        Snapshot memory snapshot = _at(blockNumber);
+        if (quorum == 0 && snapshot.total != 0) apk = _apks[snapshot.apkVersion];
     }
 
     /// @dev Gives a key a seat that has no stake in the newest snapshot.
@@ -165,6 +180,10 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         Key storage former = _keys[_ids[seat]];
         if (former.seat == seat) former.lastSnapshot = newest;
         bytes32 id = _id(g1);
+        Key storage key = _keys[id];
+        if (key.seat != 0 && key.firstSnapshot <= key.lastSnapshot) {
+            _formerSeats[id].push(FormerSeat(key.seat, key.firstSnapshot, key.lastSnapshot));
+        }
         _keys[id] = Key(operator, seat, newest + 1, type(uint32).max, g1, g2);
         _ids[seat] = id;
     }
@@ -181,13 +200,15 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 number = old.number + 1;
         BN254.G1Point memory apk = _apks[old.apkVersion];
         uint32 apkVersion = old.apkVersion;
-        for (uint256 seat = 1; seat < stakes.length * PackedStakes.PER_WORD; seat++) {
-            bool counts = total != 0 && stakes.get(seat) != 0;
-            if (counts == (old.total != 0 && before.get(seat) != 0)) continue;
+        uint256 seats = stakes.length * PackedStakes.PER_WORD;
+        for (uint256 seat = 1; seat < seats; seat++) {
+            bool hasStake = stakes.get(seat) != 0;
+            bool hadStake = before.get(seat) != 0;
+            if (hadStake && old.total != 0 && (!hasStake || total == 0)) emit StakeChanged(_ids[seat], 0, 0);
+            if (hasStake == hadStake) continue;
             BN254.G1Point memory key = _keys[_ids[seat]].g1;
-            apk = BN254.plus(apk, counts ? key : BN254.negate(key));
+            apk = BN254.plus(apk, hasStake ? key : BN254.negate(key));
             apkVersion = number;
-            if (!counts) emit StakeChanged(_ids[seat], 0, 0);
         }
         if (apkVersion == number) _apks[number] = apk;
         for (uint256 i = 0; i < stakes.length; i++) {
@@ -244,8 +265,16 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
 
     function _stake(Snapshot memory snapshot, bytes32 id) private view returns (uint96) {
         Key storage key = _keys[id];
-        if (snapshot.total == 0 || snapshot.number < key.firstSnapshot || snapshot.number > key.lastSnapshot) return 0;
-        return PackedStakes.decode(_seatStake(snapshot.number, key.seat));
+        uint32 number = snapshot.number;
+        if (snapshot.total == 0 || number > key.lastSnapshot) return 0;
+        if (number >= key.firstSnapshot) return PackedStakes.decode(_seatStake(number, key.seat));
+        FormerSeat[] storage seats = _formerSeats[id];
+        for (uint256 i = seats.length; i != 0; i--) {
+            FormerSeat storage former = seats[i - 1];
+            if (number > former.lastSnapshot) break;
+            if (number >= former.firstSnapshot) return PackedStakes.decode(_seatStake(number, former.seat));
+        }
+        return 0;
     }
 
     /// @dev The last snapshot that began in or before a block. Number 0 is empty.
@@ -287,3 +316,4 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         stakes[0] = stake;
     }
 }
+// forge-lint: disable-end(block-timestamp)

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
 import {BN254} from "../libraries/BN254.sol";
 import {PackedStakes} from "../libraries/PackedStakes.sol";
 import {CoreSet, ICoreAllocations, ICoreKeys} from "./IEigenLayerCore.sol";
 import {Snapshots} from "./Snapshots.sol";
 import {UpkeepRefunds} from "./UpkeepRefunds.sol";
+
+// Durations are hours or days, so a validator gains nothing from the block's time.
+// forge-lint: disable-start(block-timestamp)
 
 /// @title Takes an operator set's keys and stakes from EigenLayer's core contracts
 /// @notice It has no owner, and anybody can refresh it. A member's stake is the sum of its shares that stay slashable for
@@ -33,12 +36,15 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
 
     /// @dev One slot.
     /// @param pending the encoded stake that has been read without interruption, and counts from `warmAt` on
-    /// @param enrolledAt when its key was last compared with EigenLayer's
+    /// @param enrolledAt when its key was last known to be EigenLayer's
+    /// @param carried the encoded stake that its former key has in the snapshot `carriedFrom`
     struct Member {
         uint16 seat;
         uint32 pending;
         uint40 warmAt;
         uint40 enrolledAt;
+        uint32 carried;
+        uint32 carriedFrom;
     }
 
     /// @dev The state of one refresh.
@@ -48,7 +54,7 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         uint256[] before;
         uint256[] stakes;
         uint256[] taken;
-        bool isLive;
+        uint256 validUntil;
         uint256 moved;
         bool hasOtherOperators;
     }
@@ -70,6 +76,8 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
     /// @notice How long a reading stays valid. The core lets no member return, or change its key, within this time.
     uint256 public constant LIFETIME = 7 days;
     uint256 private constant MAX_DELAY = 3 days;
+    /// @dev The core never frees memory, whose price is quadratic.
+    uint256 private constant MEMBERS_PER_CALL = 25;
     address private constant BEACON_CHAIN_STRATEGY = 0xbeaC0eeEeeeeEEeEeEEEEeeEEeEeeeEeeEEBEaC0;
 
     ICoreAllocations public immutable allocationManager;
@@ -130,7 +138,7 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
             if (!_enrol(operators[i])) revert NothingToMaintain();
         }
         if (operators.length == 0 && !_refresh() && !isRenewal) revert NothingToMaintain();
-        return _refund(startGas, isRenewal);
+        return _refund(startGas, operators.length, isRenewal);
     }
 
     /// @notice Whether the account is in the operator set now. Its stake may count later, or still count after it left.
@@ -183,8 +191,8 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         one[0] = operator;
         if (isRegistered(operator)) slashable = PackedStakes.decode(_slashableStakes(one)[0]);
         Member memory member = _members[operator];
-        counted = PackedStakes.decode(_seatStake(_newest.number, member.seat));
-        if (member.pending != 0) warmAt = member.warmAt;
+        counted = PackedStakes.decode(_counted(member));
+        if (_pending(member, _newest.validUntil) != 0) warmAt = member.warmAt;
     }
 
     /// @dev Returns whether `roster` listed the operator as unenrolled.
@@ -196,8 +204,8 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         if (member.seat == 0 || _ids[member.seat] != _id(g1)) {
             wasNeeded = true;
             // With another key, the stake must stay in the total.
-            uint32 counted = _seatStake(_newest.number, member.seat);
-            if (counted != 0) (member.pending, member.warmAt) = (counted, uint40(block.timestamp));
+            member.carried = _counted(member);
+            member.carriedFrom = _newest.number;
             member.seat = _freeSeat();
             _seat(member.seat, operator, g1, g2);
             emit Enrolled(operator, _id(g1), g2.X[0] | g2.X[1] != 0);
@@ -208,15 +216,34 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         if (wasNeeded) _sequence++;
     }
 
-    /// @dev Takes the lowest free seat from its former holder.
+    /// @dev Takes the lowest free seat from its former holder. Each refresh pays for all seats up to the highest, so accounts
+    /// that join and leave between two refreshes must not add seats without end.
     function _freeSeat() private returns (uint16 seat) {
         seat = 1;
-        for (uint256 taken = _taken[0]; taken & _bit(seat) != 0;) {
-            if (++seat % 256 == 0) taken = _taken[seat >> 8];
+        // A member that has returned since the last refresh still has its seat.
+        for (uint256 taken = _taken[0]; seat < 256 && (taken & _bit(seat) != 0 || _isNeeded(seat));) {
+            seat++;
+        }
+        if (seat == 256) {
+            seat = 1;
+            while (_isNeeded(seat)) seat++;
         }
         if (seat > _highestSeat) _highestSeat = seat;
         address former = _keys[_ids[seat]].operator;
         if (_members[former].seat == seat) delete _members[former];
+    }
+
+    /// @dev Whether the seat has stake, or belongs to a member.
+    function _isNeeded(uint16 seat) private view returns (bool) {
+        if (_seatStake(_newest.number, seat) != 0) return true;
+        address holder = _keys[_ids[seat]].operator;
+        return _members[holder].seat == seat && isRegistered(holder);
+    }
+
+    /// @dev The member's encoded stake in the newest snapshot. A refresh after a change of key always adds a snapshot.
+    function _counted(Member memory member) private view returns (uint32) {
+        uint32 number = _newest.number;
+        return member.carried != 0 && member.carriedFrom == number ? member.carried : _seatStake(number, member.seat);
     }
 
     /// @dev Returns whether enough has changed for a refund.
@@ -225,7 +252,7 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         reading.before = _newestStakes();
         reading.stakes = new uint256[](_highestSeat / PackedStakes.PER_WORD + 1);
         reading.taken = new uint256[]((_highestSeat >> 8) + 1);
-        reading.isLive = block.timestamp <= _newest.validUntil;
+        reading.validUntil = _newest.validUntil;
         address[] memory members = allocationManager.getMembers(_set());
         uint32[] memory slashable = _slashableStakes(members);
         for (uint256 i = 0; i < members.length; i++) {
@@ -235,10 +262,12 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
             _taken[i] = reading.taken[i];
         }
         uint96 total = 0;
-        for (uint256 seat = 1; seat <= _highestSeat; seat++) {
+        uint256 seats = _highestSeat + 1;
+        for (uint256 seat = 1; seat < seats; seat++) {
             uint96 stake = PackedStakes.decode(reading.stakes.get(seat));
             uint96 former = PackedStakes.decode(reading.before.get(seat));
             total += stake;
+            if (stake == former) continue;
             reading.moved += stake > former ? stake - former : former - stake;
             if ((stake == 0) != (former == 0)) reading.hasOtherOperators = true;
         }
@@ -246,31 +275,45 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         if (total < _minTotalStake) total = 0;
         if ((total == 0) != (_newest.total == 0)) isSignificant = true;
         _sequence++;
+        // forge-lint: disable-next-line(unsafe-typecast)
         _update(reading.before, reading.stakes, total, uint40(block.timestamp + LIFETIME));
     }
 
     /// @dev Adds a member with this encoded stake to a refresh.
     function _read(Reading memory reading, address operator, uint32 stake) private {
         Member memory member = _members[operator];
-        uint32 counted = reading.before.get(member.seat);
-        bool isConfirmed = (reading.isLive && counted != 0) || _isRecent(member);
+        uint32 counted = member.carried == 0 ? reading.before.get(member.seat) : _counted(member);
+        bool isConfirmed = (counted != 0 && block.timestamp <= reading.validUntil) || _isRecent(member);
         if (stake != 0 && !isConfirmed && !_hasCurrentKey(operator)) revert NotEnrolled(operator);
         if (member.seat == 0) return;
         reading.taken[member.seat >> 8] |= _bit(member.seat);
 
+        bool wasCounted = counted != 0;
         if (stake < counted || _warmUp == 0) counted = stake;
-        uint32 pending = block.timestamp > member.warmAt + LIFETIME ? 0 : member.pending;
+        uint32 pending = _pending(member, reading.validUntil);
         if (stake < pending) pending = stake;
         if (block.timestamp >= member.warmAt && pending > counted) counted = pending;
-        if (pending <= counted && stake > counted) {
-            (_members[operator].pending, _members[operator].warmAt) = (stake, uint40(block.timestamp + _warmUp));
+        reading.stakes.set(member.seat, counted);
+        if (pending > counted) {
+            if (pending != member.pending) _members[operator].pending = pending;
+        } else if (stake > counted && (wasCounted || counted == 0)) {
+            // One that has only begun to count waits for the next refresh. Both at once would not fit for 200 members.
+            Member storage stored = _members[operator];
+            (stored.pending, stored.warmAt) = (stake, uint40(block.timestamp + _warmUp));
+            // Spares the refresh that ends the warm-up the comparison of this key.
+            stored.enrolledAt = uint40(block.timestamp);
             reading.moved += PackedStakes.decode(stake) - PackedStakes.decode(counted);
             if (counted == 0) reading.hasOtherOperators = true;
-        } else {
-            if (pending <= counted) pending = 0;
-            if (pending != member.pending) _members[operator].pending = pending;
+        } else if (member.pending != 0 && block.timestamp < member.warmAt) {
+            _members[operator].pending = 0;
         }
-        reading.stakes.set(member.seat, counted);
+    }
+
+    /// @dev The first refresh from `warmAt` on ends a warm-up, and needs no write for that. Without one, it expires.
+    /// @param validUntil of the newest snapshot, which tells the time of the last refresh
+    function _pending(Member memory member, uint256 validUntil) private view returns (uint32) {
+        uint256 end = member.warmAt + LIFETIME;
+        return validUntil >= end || block.timestamp > end ? 0 : member.pending;
     }
 
     /// @dev Returns encoded stakes. The core also reports stake that it cannot slash: that of an account which has left the
@@ -287,16 +330,24 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         assembly ("memory-safe") {
             mstore(strategies, count)
         }
-        // At the last block, every pending deallocation has taken effect.
-        uint256[][] memory shares =
-            allocationManager.getMinimumSlashableStake(_set(), members, strategies, type(uint32).max);
         stakes = new uint32[](members.length);
-        for (uint256 i = 0; i < members.length; i++) {
-            uint256 sum = 0;
-            for (uint256 j = 0; j < count; j++) {
-                sum += shares[i][j];
+        for (uint256 first = 0; first < members.length; first += MEMBERS_PER_CALL) {
+            address[] memory some = new address[](_min(MEMBERS_PER_CALL, members.length - first));
+            for (uint256 i = 0; i < some.length; i++) {
+                some[i] = members[first + i];
             }
-            stakes[i] = PackedStakes.encode(sum);
+            // At the last block, every pending deallocation has taken effect.
+            uint256[][] memory shares =
+                allocationManager.getMinimumSlashableStake(_set(), some, strategies, type(uint32).max);
+            for (uint256 i = 0; i < some.length; i++) {
+                stakes[first + i] = PackedStakes.encode(_sum(shares[i]));
+            }
+        }
+    }
+
+    function _sum(uint256[] memory values) private pure returns (uint256 sum) {
+        for (uint256 i = 0; i < values.length; i++) {
+            sum += values[i];
         }
     }
 
@@ -341,3 +392,4 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
         return 1 << (seat % 256);
     }
 }
+// forge-lint: disable-end(block-timestamp)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
 /// @title Refunds the gas of those who keep a registry fresh
 /// @notice Anybody can fund it with a transfer. Nobody can withdraw. Half of the daily cap is a reserve for renewals, both
@@ -13,8 +13,12 @@ abstract contract UpkeepRefunds {
 
     /// @notice The highest refunded tip. A block's builder could otherwise pay itself the whole cap.
     uint256 public constant MAX_TIP = 2 gwei;
-    /// @dev The transaction itself, and the refund.
-    uint256 private constant UNMETERED_GAS = 38_000;
+    /// @dev The transaction itself, and its first write to the counters.
+    uint256 private constant TRANSACTION_GAS = 23_800;
+    /// @dev The call's fixed arguments, and the refund.
+    uint256 private constant UNMETERED_GAS = 10_400;
+    /// @dev An address in calldata. The calldata's length must not count, because padding is cheaper than its refund.
+    uint256 private constant ADDRESS_GAS = 368;
 
     /// @notice The most that is refunded on one day (UTC), in wei.
     uint96 public immutable dailyRefunds;
@@ -24,6 +28,8 @@ abstract contract UpkeepRefunds {
     uint96 private _refundedOnDay;
     /// @dev Never zero, so that no refund pays for a new slot.
     uint32 private _day = 1;
+    /// @dev Whether this transaction has had its `TRANSACTION_GAS`.
+    bool private transient _hasRefunded;
 
     constructor(uint96 dailyCap) {
         dailyRefunds = dailyCap;
@@ -33,13 +39,19 @@ abstract contract UpkeepRefunds {
 
     /// @dev Call it last. Returns the transaction's gas, and the most that is refunded for it, in wei.
     /// @param startGas `gasleft()` when the work began
-    function _refund(uint256 startGas, bool isRenewal) internal returns (uint256 gasUsed, uint256 allowance) {
+    /// @param addresses how many the calldata lists
+    function _refund(uint256 startGas, uint256 addresses, bool isRenewal)
+        internal
+        returns (uint256 gasUsed, uint256 allowance)
+    {
         uint32 day = uint32(block.timestamp / 1 days);
         uint256 spent = day == _day ? _refundedOnDay : 0;
         allowance = _min(address(this).balance, dailyRefunds - spent);
         if (!isRenewal) allowance -= _min(allowance, dailyRefunds / 2);
+        gasUsed = (_hasRefunded ? 0 : TRANSACTION_GAS) + UNMETERED_GAS + addresses * ADDRESS_GAS;
+        _hasRefunded = true;
         // From Amsterdam on, clearing a new slot returns gas.
-        gasUsed = startGas - _min(startGas, gasleft()) + UNMETERED_GAS + 16 * msg.data.length;
+        gasUsed += startGas - _min(startGas, gasleft());
         uint256 amount = _min(allowance, gasUsed * _min(tx.gasprice, block.basefee + MAX_TIP));
         if (amount == 0) return (gasUsed, allowance);
         // Both are at most `dailyRefunds`.
