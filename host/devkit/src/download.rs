@@ -19,7 +19,7 @@ const CRATES_URL: &str = "https://static.crates.io/crates";
 const MAX_PACKAGE_BYTES: usize = 8 << 20;
 
 /// Takes the file that `EIGENSHIFT_EIGENLAYER` names, or else the cached download. Asks before a download, unless it `is_accepted`.
-#[eigenshift_env::boxed(?Send)]
+#[eigenshift_env::boxed]
 pub(crate) async fn contracts(is_accepted: bool) -> Result<Contracts, Error> {
     let path = match std::env::var_os("EIGENSHIFT_EIGENLAYER") {
         Some(path) => PathBuf::from(path),
@@ -29,7 +29,7 @@ pub(crate) async fn contracts(is_accepted: bool) -> Result<Contracts, Error> {
 }
 
 async fn cached(is_accepted: bool) -> Result<PathBuf, Error> {
-    let folder = eigenshift_build::cache_folder().ok_or(AuthorError::NoCache)?;
+    let folder = eigenshift_build::cache_folder().ok_or(AuthorError::NoCacheFolder)?;
     let hashes = sha256(PACKAGES.map(|package| package.sha256).concat().as_bytes());
     let path = folder.join(format!("eigenlayer-contracts-{}.json", hex::encode(hashes)));
     if path.exists() {

@@ -90,7 +90,7 @@ impl Authority {
         let admins = if names.is_empty() { "the registry's admins".to_owned() } else { enumerate(&names) };
         if let Some(is_genuine) = self.is_ownerless {
             let mut lines = vec![format!(
-                "{admins} cannot assign stake, but can eject everybody, and answer with the minimum stake after its warm-up"
+                "{admins} cannot assign stake, but can eject all others, and then answer with only the minimum stake"
             )];
             if !is_genuine {
                 lines.push("the registry is not this release's `StakeRegistry` for this set: its code may let somebody answer without stake".to_owned());

@@ -128,7 +128,7 @@ pub async fn assert_history_equals_state(world: &World, registry: Registry, curv
                 let expected = registry::operators(archive, registry, curve, quorums, at).await.unwrap();
                 assert_eq!(history.stakes(&pruned, stakes, Vec::new(), at).await, Ok(expected), "block {number}");
             }
-            Registry::OperatorRegistry(_) | Registry::Middleware { .. } => {
+            Registry::OperatorRegistry(_) | Registry::StakeRegistry(_) | Registry::Middleware { .. } => {
                 let expected = registry::answer(archive, registry, curve, quorums, at).await.unwrap();
                 assert_eq!(history.answer(&pruned, registry, curve, quorums, at).await, Ok(expected), "block {number}");
             }

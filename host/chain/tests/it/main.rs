@@ -28,6 +28,7 @@ mod properties;
 mod requests;
 mod service_managers;
 mod signatures;
+mod snapshots;
 mod tables;
 mod waits;
 mod wallet;

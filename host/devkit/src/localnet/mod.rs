@@ -165,7 +165,7 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
     network.publish(&page, &contract).await?;
     network.play_eigenlayer().await?;
     if network.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.kind() == RegistryKind::StakeRegistry) {
-        network.count_stake().await?;
+        network.count_stake(&nodes).await?;
     }
     // Only now, so that the setup is the same for every project.
     network.chain.set_fork(fork).await?;
@@ -240,13 +240,12 @@ impl Network {
     }
 
     /// Refreshes the stake registry before any node can, so that all stake counts from the first question on. Then funds their upkeep.
-    async fn count_stake(&self) -> Result<(), Error> {
+    async fn count_stake(&self, nodes: &[Node]) -> Result<(), Error> {
         let descriptor = self.descriptor();
         let key = self.path("team.key");
         self.run(&["registry", "refresh", "--for", &descriptor, "--rpc", &self.rpc, "--key", &key, "--yes"]).await?;
-        for number in 1..=OPERATORS {
-            let key = self.path(&format!("node-{number}/{}.avs/upkeep.key", self.id));
-            let account = self.run(&["keys", "show", &key]).await?.value("address ")?;
+        for node in nodes {
+            let account = node.process.value("upkeep ")?;
             let transfer = TransactionRequest {
                 to: account.parse().ok(),
                 value: U256::from(UPKEEP_WEI),

@@ -186,7 +186,7 @@ impl Upkeep {
         tracing::info!(tx = %transaction.hash, "{}", job.what);
         let receipt = send_and_wait(chain, &self.losses.env, &transaction, interval.max(CHECK_INTERVAL / 4)).await?;
         if !receipt.success {
-            record(U256::from(receipt.gas_used) * U256::from(price.total())).await?;
+            record(receipt.fee).await?;
             return Err(Error::TransactionFailed(receipt.tx).into());
         }
         // Behind a load balancer, the next read may miss the transaction.

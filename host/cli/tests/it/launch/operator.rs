@@ -75,7 +75,7 @@ impl Operator {
         format!("http://127.0.0.1:{}", self.http_port)
     }
 
-    fn run(&self, line: &str) -> String {
+    pub fn run(&self, line: &str) -> String {
         finish(&mut of_release(&self.program, &self.folder, line.split_whitespace()), STEP_TIMEOUT).success()
     }
 
@@ -111,7 +111,9 @@ impl Operator {
             terms.contains("slash") && terms.contains(&rehearsal.safe.address.to_string()),
             "who can slash? {terms}"
         );
-        assert!(terms.contains("global table root: operator set") && terms.contains("comes back"), "{terms}");
+        let powers =
+            if rehearsal.kind.has_tables() { "global table root: operator set" } else { "cannot assign stake" };
+        assert!(terms.contains(powers) && terms.contains("comes back") && !terms.contains("this release's"), "{terms}");
         join += &format!(" --accept {}", shown(&terms, "digest").unwrap());
         let log = self.folder.join("log");
         let mut process = Running::start(&mut of_release(&self.program, &self.folder, join.split_whitespace()), &log);
@@ -139,6 +141,31 @@ impl Operator {
             self.run(&format!("operator authorize my-avs.avs/join.json --config node.toml --signature {signature}"));
         }
         self.process = Some(process);
+    }
+
+    /// Joins a further AVS on the running node, with the same signing key.
+    pub async fn join_again(&self, rehearsal: &Rehearsal, id: &str) {
+        let config = fs::read_to_string(self.folder.join("node.toml")).unwrap();
+        write(&self.folder, "node.toml", &config.replace("[[avs]]\n", "[[avs]]\nshare-bls-key = true\n"));
+        write(&self.folder, "next.toml", &rehearsal.text(&format!("{id}.toml")));
+        let rpc = rehearsal.chain_node.url();
+        let mut join = format!(
+            "avs join next.toml --bootstrap --rpc {rpc} --operator {} --signing-key signing.key --share-bls-key --config node.toml \
+             --poll 100ms --channel-addresses 127.0.0.1=127.0.0.1 --no-doctor",
+            self.account
+        );
+        join += &format!(" --accept {}", shown(&self.run(&format!("{join} --check")), "digest").unwrap());
+        let log = self.folder.join("next.log");
+        let mut process = Running::start(&mut of_release(&self.program, &self.folder, join.split_whitespace()), &log);
+        process.until(&log, "the wallet file", |said| said.contains("Waiting for the signature").then_some(()));
+        let said = self.run(&format!("operator sign {id}.avs/wallet.json --rpc {rpc} --key operator.key --yes"));
+        assert_eq!(shown(&said, "registration"), Some("done"), "{said}");
+        assert_eq!(process.exit_code(), Some(0), "{}", fs::read_to_string(&log).unwrap());
+    }
+
+    /// The account with which its node refreshes the stake registry.
+    pub fn upkeep(&self) -> Address {
+        shown(&fs::read_to_string(self.folder.join("log")).unwrap(), "upkeep ").unwrap().parse().unwrap()
     }
 
     /// Takes the one wallet step, while `avs join` waits.

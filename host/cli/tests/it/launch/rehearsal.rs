@@ -85,7 +85,8 @@ impl Rehearsal {
         let rpc = testbed.chain_node.url().to_owned();
         let log = testbed.folder.path().join("rehearse.log");
         let mut rehearse = eigenshift(&team, ["team", "rehearse", "--rpc", &rpc]);
-        rehearse.args(kind.is_ecdsa().then_some("--ecdsa")).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
+        rehearse.args(kind.has_tables().then_some(if kind.is_ecdsa() { "--ecdsa" } else { "--tables" }));
+        rehearse.env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
         let mut eigenlayer = Running::start(&mut rehearse, &log);
         let parse = |said: &str| {
             let (section, rest) = said.split_once("\n#")?;
@@ -124,6 +125,10 @@ impl Rehearsal {
 
     pub fn set(&mut self, variable: &'static str, value: impl Display) {
         self.variables.insert(variable, value.to_string());
+    }
+
+    pub fn variable(&self, name: &str) -> &str {
+        &self.variables[name]
     }
 
     pub fn text(&self, name: &str) -> String {
