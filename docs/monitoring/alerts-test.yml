@@ -158,6 +158,49 @@ tests:
               description: "Answers stop when the newest table goes stale. `eigenshift doctor` says whether EigenLayer has signed a newer one. If so, run `eigenshift operator update-table`. Otherwise tell the AVS's team, which must ask Eigen Labs."
   - interval: 1m
     input_series:
+      # x has 60 hours left at first.
+      - series: 'eigenshift_stake_expiry_timestamp_seconds{avs="x",instance="a"}'
+        values: 216000x12
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftStakeExpires
+      - eval_time: 11m
+        alertname: EigenShiftStakeExpires
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "The stake registry of x expires within 60 hours, or has expired"
+              description: "No question can be asked after the expiry. Run `eigenshift registry refresh`. `eigenshift status` says why this node has not renewed the registry."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_stake_sufficient{avs="x",instance="a"}'
+        values: 1 0x11
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftStakeTooLow
+      - eval_time: 11m
+        alertname: EigenShiftStakeTooLow
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "Less than the minimum stake counts in x"
+              description: "No question can be asked. After a launch, wait for the warm-up. Otherwise tell the AVS's team: operators must register, or allocate more stake."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_stake_refund_balance_percent{avs="x",instance="a"}'
+        values: 100 99x11
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftStakeRefundsLow
+      - eval_time: 11m
+        alertname: EigenShiftStakeRefundsLow
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "The stake registry of x has less than its daily cap left for refunds"
+              description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift status` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
+  - interval: 1m
+    input_series:
       - series: 'eigenshift_chain_head_age_seconds{avs="x",instance="a"}'
         values: 1 121 181 241
     alert_rule_test:

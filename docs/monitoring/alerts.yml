@@ -155,6 +155,24 @@ groups:
         annotations:
           summary: "The scheduled operator table of {{ $labels.avs }} is overdue"
           description: "Answers stop when the newest table goes stale. `eigenshift doctor` says whether EigenLayer has signed a newer one. If so, run `eigenshift operator update-table`. Otherwise tell the AVS's team, which must ask Eigen Labs."
+      - alert: EigenShiftStakeExpires
+        expr: eigenshift_stake_expiry_timestamp_seconds - time() < 60 * 3600
+        for: 10m
+        annotations:
+          summary: "The stake registry of {{ $labels.avs }} expires within 60 hours, or has expired"
+          description: "No question can be asked after the expiry. Run `eigenshift registry refresh`. `eigenshift status` says why this node has not renewed the registry."
+      - alert: EigenShiftStakeTooLow
+        expr: eigenshift_stake_sufficient == 0
+        for: 10m
+        annotations:
+          summary: "Less than the minimum stake counts in {{ $labels.avs }}"
+          description: "No question can be asked. After a launch, wait for the warm-up. Otherwise tell the AVS's team: operators must register, or allocate more stake."
+      - alert: EigenShiftStakeRefundsLow
+        expr: eigenshift_stake_refund_balance_percent < 100
+        for: 10m
+        annotations:
+          summary: "The stake registry of {{ $labels.avs }} has less than its daily cap left for refunds"
+          description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift status` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
       - alert: EigenShiftSourceChainWaits
         expr: eigenshift_source_chain_waiting == 1
         for: 5m
