@@ -409,7 +409,7 @@ mod tests {
 
     #[test]
     fn another_format_is_reported_before_its_keys() {
-        assert_eq!(refused("new-key = 1\nformat = 3"), DescriptorError::Format(3));
+        assert_eq!(refused("new-key = 1\nformat = 4"), DescriptorError::Format(4));
     }
 
     /// A descriptor of format 2 with two publishers. `more` begins on line 8.

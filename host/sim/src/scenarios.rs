@@ -68,6 +68,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("thresholds-step-by-step", |cluster| settings::step_by_step(cluster).boxed()),
     ("two-proposals", |cluster| settings::two_proposals(cluster).boxed()),
     ("settings-of-a-liar", |cluster| settings::of_byzantine_member(cluster).boxed()),
+    ("upgrade-while-away", |cluster| settings::upgrade_while_away(cluster).boxed()),
     ("old-ledger", |cluster| old_ledger::raise(cluster).boxed()),
     ("publisher-removed", |cluster| settings::publisher_removed(cluster).boxed()),
     ("publisher-threshold-lowered", |cluster| publishers::threshold_lowered(cluster).boxed()),

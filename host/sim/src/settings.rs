@@ -6,6 +6,7 @@ use std::time::Duration;
 use eigenshift_engine::AvsHandle;
 use eigenshift_engine::settings::{Proposal, SettingsApproval};
 use eigenshift_env::sim::Dice;
+use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::{Command, Settings};
 use eigenshift_types::{Address, B256, ClusterId, NodeSignature};
 use tokio::time::sleep;
@@ -14,7 +15,7 @@ use crate::cluster::{Cluster, EVERYTHING, Operator, Order, until};
 use crate::contract::THRESHOLD;
 use crate::report::{fail, untested};
 use crate::rollouts::{set_secret, withhold_secret};
-use crate::storm::{finish_one, publish};
+use crate::storm::{finish_one, isolate, publish, recover};
 use crate::truth::SETTINGS_DELAY;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -42,7 +43,8 @@ pub async fn vote(cluster: &Cluster, by: &Operator, dice: &Dice) {
     let others = cluster.operators.iter().filter(|_| !dice.once_in(4));
     let operators: Vec<&Operator> = [by].into_iter().chain(others).collect();
     let change = |settings: &mut Settings| match dice.below(5) {
-        0 | 1 => settings.window_ms = dice.below(200),
+        0 => settings.ledger_version += 1,
+        1 => settings.window_ms = dice.below(200),
         2 => (settings.quorums.thresholds, settings.allow_minority_thresholds) = (vec![30], true),
         // The contract accepts these thresholds, and two of three operators meet them.
         _ => settings.quorums.thresholds = vec![(THRESHOLD + dice.below(7) as u8).min(66)],
@@ -132,15 +134,42 @@ pub async fn two_proposals(cluster: Arc<Cluster>) {
 }
 
 pub async fn of_byzantine_member(cluster: Arc<Cluster>) {
-    let [one, _, byzantine] = cluster.settled().await;
+    let [one, two, byzantine] = cluster.settled().await;
     let dice = Dice::new(1);
     for _ in 0..8 {
         forge(&cluster, byzantine, &dice).await;
         sleep(Duration::from_secs(2)).await;
     }
     // The others query the Byzantine node again before they approve, so it must confirm the proposal.
-    agree(&cluster, &[byzantine], |settings| settings.window_ms = 77).await;
+    agree(&cluster, &[byzantine], |settings| (settings.ledger_version, settings.window_ms) = (LEDGER_VERSION, 77))
+        .await;
     stays(one, 0, "settings change only as operators want").await;
+    // Operators that have withdrawn their approval do not approve even a genuine upgrade.
+    if one.avs().withdraw_settings().await.and(two.avs().withdraw_settings().await).is_ok()
+        && cluster.operators.len() == 3
+    {
+        agree(&cluster, &[byzantine], |settings| settings.ledger_version += 1).await;
+        stays(one, 0, "settings change only as operators want").await;
+    }
+}
+
+/// While a third of the stake is offline, an upgrade needs the operators' approval. The offline member returns long after the entry was
+/// purged from the log.
+pub async fn upgrade_while_away(cluster: Arc<Cluster>) {
+    let all @ [one, two, away] = cluster.settled().await;
+    isolate(&cluster, away.number, 0, true);
+    agree(&cluster, &[one], |settings| settings.ledger_version += 1).await;
+    stays(one, 0, "an upgrade that may stop the cluster needs its operators").await;
+    agree(&cluster, &[one, two], |settings| settings.ledger_version += 1).await;
+    until_revision(&[one, two], 1).await;
+    let entry = Some(cluster.truth.last_applied());
+    cluster.calm.store(false, std::sync::atomic::Ordering::Relaxed);
+    let has_entry = || [one, two].iter().any(|up| up.avs().group().health().purged < entry).then(String::new);
+    until("old entries leave the log", STEP_TIMEOUT * 20, has_entry).await;
+    isolate(&cluster, away.number, 0, false);
+    until_revision(&all, 1).await;
+    recover(&cluster).await;
+    finish_one(&cluster).await;
 }
 
 /// An attacker has proposed a plugin version with a publisher's stolen key. The operators remove that publisher before enough of them have

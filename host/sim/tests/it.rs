@@ -1007,6 +1007,12 @@ fn an_answer_from_an_orphaned_block_is_refused_after_the_chain_forgets_the_hash(
 }
 
 #[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() {
+    passes("upgrade-while-away");
+}
+
+#[test]
 fn an_answer_that_is_more_than_256_blocks_late_still_arrives() {
     passes("answer-after-256-blocks");
 }

@@ -34,7 +34,7 @@ pub struct LaunchFile {
     pub registry_kind: RegistryKind,
     #[serde(with = "text")]
     pub publishers: Vec<Address>,
-    publisher_threshold: Option<u32>,
+    pub(crate) publisher_threshold: Option<u32>,
     #[serde(default, with = "text")]
     pub channel: Option<Source>,
     #[serde(default = "yes")]

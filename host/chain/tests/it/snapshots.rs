@@ -6,7 +6,7 @@ use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::snapshots::{Problem, State, Terms};
-use eigenshift_chain::{Chain, TransactionRequest, Wallet, registry};
+use eigenshift_chain::{TransactionRequest, Wallet, registry};
 use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::tables::{Source, Verifier};
 use eigenshift_types::{Registry, StakeSet};

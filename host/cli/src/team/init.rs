@@ -204,7 +204,8 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     CHANNEL.fill(&mut draft, args.channel.as_slice())?;
     if draft.get("eigenlayer").is_some() {
         STRATEGIES.fill(&mut draft, &args.strategy)?;
-        if draft.get("registry-kind").and_then(Value::as_str) == Some(RegistryKind::StakeRegistry.name()) {
+        let kind = draft.get("registry-kind").and_then(Value::as_str);
+        if args.min_stake.is_some() || kind == Some(RegistryKind::StakeRegistry.name()) {
             MIN_STAKE.fill(&mut draft, args.min_stake.as_slice())?;
         }
         SLASHER.fill(&mut draft, args.slasher.as_slice())?;

@@ -48,7 +48,6 @@ const OTHERS: &[&str] = &[
     "echo \"whsec_",
     "examples/price-mirror/run.sh",
     "export ANVIL=",
-    "export EIGENSHIFT_EIGENLAYER=",
     "fee=$(cast call ",
     "go test ",
     "kill $!",
@@ -128,7 +127,8 @@ fn commands() -> (Commands, Commands) {
 
 /// Checks the words of an `eigenshift` command: its help has each subcommand and flag, and each file exists.
 fn check_binary(words: &[String]) {
-    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards", "state", "relay"];
+    let groups =
+        ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards", "state", "relay", "registry"];
     let depth = 1 + words.iter().take_while(|word| groups.contains(&word.as_str())).count();
     let path: Vec<&str> =
         words.iter().take(depth).map(String::as_str).take_while(|word| !word.starts_with('-')).collect();

@@ -140,10 +140,10 @@ async fn no_transaction_is_sent_whose_hash_could_expire_while_it_is_pending() {
     until("the aggregator waits", || failures() > 0).await;
     assert!(cluster.handle(0).read(|state| state.tasks[&0].intents.is_empty()));
     mine(&cluster, DEPTH - 240).await;
-    cluster.embedded.as_ref().unwrap().set_block_interval(Duration::from_millis(20)).unwrap();
-    wait(cluster.handle(0), "the answer", |state| matches!(state.tasks[&0].phase, Phase::Closed(_)).then_some(()))
-        .await;
-    mine(&cluster, DEPTH).await;
+    while !cluster.handle(0).read(|state| matches!(state.tasks[&0].phase, Phase::Closed(_))) {
+        mine(&cluster, 1).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     assert!(answered(&cluster, 0, 9).await > asked_in + DEPTH);
     cluster.end().await;
 }

@@ -143,7 +143,7 @@ const REFUSED: &[(&str, &str)] = &[
         "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 8: write one of them, or delete this line",
     ),
     (
-        "ledger-version = 8",
+        "ledger-version = 9",
         "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 8: write one of them, or delete this line",
     ),
     ("thresholds = [\"67%\"]", "line N (avs[0].cluster.thresholds[0]): write a whole number"),
@@ -180,7 +180,7 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "registry-kind = \"own\"",
         "line N (avs[0].registry-kind): \"own\" is not one of \"operator-registry\", \"middleware\", \"operator-set\", \
-         \"ecdsa-operator-set\", \"ecdsa-stake-registry\"",
+         \"ecdsa-operator-set\", \"ecdsa-stake-registry\", \"stake-registry\"",
     ),
     (
         "max-fee-per-gas = 100",

@@ -46,7 +46,7 @@ pub enum UpkeepError {
     /// The registry's balance or its daily cap is used up, or the chain's tip is above 2 gwei. Nodes then refresh it only in the last two
     /// days before it expires.
     #[error(
-        "the stake registry would not refund {0} of its next transaction: fund it, or run `eigenshift registry refresh`"
+        "the stake registry would not refund {0} of its next transaction: fund it, wait for lower fees, or run `eigenshift registry refresh`"
     )]
     NotRefunded(Amount),
     /// The node has reached `max-upkeep-per-day`, or the next transaction would exceed it.
@@ -120,10 +120,14 @@ impl Upkeep {
                 clock.sleep(DEVELOPMENT_INTERVAL).await;
                 continue;
             };
+            let members: Vec<Address> =
+                handle.status().members.iter().filter(|member| !member.down).map(|member| member.operator).collect();
             let earlier = std::mem::take(&mut status.warnings);
-            let outcome = self.check(&mut status, &mut progress, interval).await;
+            let outcome = self.check(&members, &mut status, &mut progress, interval).await;
             status.warnings.extend(outcome.err().map(|error| error.to_string()));
-            for warning in status.warnings.iter().filter(|_| status.warnings.len() > earlier.len()) {
+            // Their amounts change with each check.
+            let words = |text: &str| text.replace(|letter: char| !letter.is_ascii_alphabetic(), "");
+            for warning in status.warnings.iter().filter(|new| earlier.iter().all(|old| words(old) != words(new))) {
                 tracing::warn!("{warning}");
             }
             handle.set_upkeep(status.clone());
@@ -134,8 +138,10 @@ impl Upkeep {
         }
     }
 
+    /// `members` are the operators whose nodes are up.
     async fn check(
         &self,
+        members: &[Address],
         status: &mut UpkeepStatus,
         progress: &mut Progress,
         interval: Duration,
@@ -151,8 +157,7 @@ impl Upkeep {
             warnings: state.problems().iter().map(ToString::to_string).collect(),
         };
         let Some(account) = &self.account else { return Ok(()) };
-        let roster = state.roster(chain).await?;
-        let Some(job) = state.job(chain, &roster.unenrolled).await? else {
+        let Some(job) = state.job(chain, &state.roster(chain).await?.unenrolled).await? else {
             progress.need = (state.sequence, 0);
             return Ok(());
         };
@@ -162,7 +167,7 @@ impl Upkeep {
         let day = state.head.timestamp / DAY_SECONDS;
         let lost_today = self.losses.read::<Losses>().await.filter(|losses| losses.day == day).unwrap_or_default().wei;
         let view = View {
-            rank: if has_turn { 0 } else { rank(&roster.members, self.operator, state.sequence) },
+            rank: if has_turn { 0 } else { rank(members, self.operator, state.sequence) },
             checks,
             seconds_left: state.seconds_left(),
             loss: job.loss(price),

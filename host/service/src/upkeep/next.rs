@@ -30,7 +30,7 @@ pub(super) enum Action {
     Refuse(UpkeepError),
 }
 
-/// Each of the registry's transactions makes the next member the first. An operator that has left comes last.
+/// Each of the registry's transactions makes the next member the first. A node that counts as down comes last.
 pub(super) fn rank(members: &[Address], operator: Address, sequence: u32) -> usize {
     let first = (sequence as usize).checked_rem(members.len()).unwrap_or_default();
     let mut order = members.iter().cycle().skip(first).take(members.len());

@@ -379,6 +379,10 @@ impl Cluster {
         };
         let operators = (1..).zip(keys).map(operator).collect();
         let mut settings = settings_of(kind, registry, publisher.address(), nodes, &dice);
+        // The upgrade scenarios run seed 0.
+        if matches!(kind, Kind::Drawn) && seed.is_multiple_of(7) {
+            settings.ledger_version = eigenshift_ledger::rules::FIRST_RUNNABLE_VERSION;
+        }
         pace.adjust(&mut settings);
         if batch.is_some() {
             tracing::info!("{batch:?}");

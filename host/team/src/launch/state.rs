@@ -1,5 +1,7 @@
 //! Reads a snapshot of what a launch has done so far.
 
+use std::collections::BTreeSet;
+
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_artifact::Artifact;
 use eigenshift_chain::registry::snapshots::abi::refundedCall;
@@ -75,6 +77,7 @@ pub(super) struct SetState {
     /// The launch file's strategies that are not whitelisted.
     pub(super) unlisted: Vec<Address>,
     pub(super) deallocation_blocks: u32,
+    /// The set's members, together with the launch file's operators.
     pub(super) members: usize,
     /// `None` for `stake-registry`.
     pub(super) tables: Option<TableState>,
@@ -254,6 +257,9 @@ impl SetState {
             Some(registry) => Some(TableState::read(team, registry, set(), checker, at).await?),
             None => None,
         };
+        let mut members =
+            BTreeSet::from_iter(read(source, allocations, &abi::getMembersCall { set: set() }, at).await?);
+        members.extend(team.file.operators.iter().map(|entry| entry.address));
         let mut funded = U256::ZERO;
         if tables.is_none() {
             let refunded = try_read(source, checker.address, &refundedCall {}, at).await?.unwrap_or_default();
@@ -273,7 +279,7 @@ impl SetState {
             slashing,
             unlisted: unlisted(source, allocations, &eigenlayer.strategies, at).await?,
             deallocation_blocks: read(source, allocations, &abi::DEALLOCATION_DELAYCall {}, at).await?,
-            members: read(source, allocations, &abi::getMembersCall { set: set() }, at).await?.len(),
+            members: members.len(),
             tables,
             funded,
         })

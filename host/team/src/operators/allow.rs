@@ -53,7 +53,9 @@ pub async fn allow(team: &Team, admission: &Admission, delivery: &Delivery) -> R
     if let Some(state) = &snapshot.stake {
         // The registrar of a reused set has no limit of its own.
         let max = max_members(state.terms.strategies.len());
-        let members = BTreeSet::from_iter(state.roster(&team.chain).await?.members);
+        let mut members = BTreeSet::from_iter(state.roster(&team.chain).await?.members);
+        let admitted = team.file.operators.iter().map(|entry| entry.address).chain(lock.senders.keys().copied());
+        members.extend(admitted.filter(|operator| !lock.ejected.contains(operator)));
         if !admission.operators.is_subset(&members) && members.union(&admission.operators).count() > max {
             return Err(TeamError::TooManyMembers(max).into());
         }
