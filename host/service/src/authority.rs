@@ -57,7 +57,7 @@ impl Authority {
         if let Registry::StakeRegistry(set) = registry {
             let state = State::read(source, set.registry).await?;
             let terms = &state.terms;
-            let is_genuine = terms.are_those_of(set.registry) && (terms.avs, terms.operatorSetId) == (set.avs, set.id);
+            let is_genuine = terms.are_genuine(set, source.chain_id());
             let permission =
                 Permission { target: terms.allocationManager, selector: setAVSRegistrarCall::SELECTOR.into() };
             let mut admins = BTreeSet::new();
@@ -93,7 +93,7 @@ impl Authority {
                 "{admins} cannot assign stake, but can eject all others, and then answer with only the minimum stake"
             )];
             if !is_genuine {
-                lines.push("the registry is not this release's `StakeRegistry` for this set: its code may let somebody answer without stake".to_owned());
+                lines.push("the registry is not this release's `StakeRegistry` for this set on EigenLayer's own core: it may let somebody answer without stake".to_owned());
             }
             return lines;
         }

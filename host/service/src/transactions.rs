@@ -134,8 +134,9 @@ impl CastCommands {
         let Self { from, chain_id, next_nonce: nonce, rpc_variable } = *self;
         self.next_nonce = nonce.saturating_add(1);
         let to = request.to.unwrap_or_default();
+        let value = if request.value.is_zero() { String::new() } else { format!(" --value {}", request.value) };
         format!(
-            "cast send {to} {} --from {from} --nonce {nonce} --chain {chain_id} --rpc-url \"${rpc_variable}\" --ledger",
+            "cast send {to} {}{value} --from {from} --nonce {nonce} --chain {chain_id} --rpc-url \"${rpc_variable}\" --ledger",
             request.data
         )
     }
@@ -182,6 +183,14 @@ mod tests {
         let chain = EmbeddedChain::start(options, &env).unwrap();
         let error = send(&env, &chain, &wallet, "register", &request(), |_| {}).await.unwrap_err();
         (chain, wallet.address(), error)
+    }
+
+    #[test]
+    fn a_cast_command_sends_the_ether_of_its_transaction() {
+        let mut commands = CastCommands { from: Address::ZERO, chain_id: 1, next_nonce: 0, rpc_variable: "RPC" };
+        assert!(commands.command(&request()).contains(" 0xab --from "));
+        let paying = TransactionRequest { value: eigenshift_types::U256::from(7), ..request() };
+        assert!(commands.command(&paying).contains(" 0xab --value 7 --from "));
     }
 
     #[tokio::test]

@@ -44,6 +44,6 @@ mod team;
 pub use delivery::{Delivered, Delivery, Step};
 pub use error::TeamError;
 pub use file::LaunchFile;
-pub use file::presets::known_contracts;
+pub use file::presets::known_registry;
 pub use lock::Lock;
 pub use team::{Team, connect};

@@ -115,19 +115,19 @@ impl Team {
             }
             simulated => simulated?,
         };
+        let own = steps.iter().filter(|step| step.chain_id == chain.chain_id());
+        let mut need = own.fold(U256::ZERO, |need, step| need.saturating_add(step.request.value));
+        if let (Delivery::Key(_), Some(price)) = (delivery, chain.gas_price().await?) {
+            need = need.saturating_add(U256::from(simulated.total_gas()) * U256::from(price.total()));
+        }
+        let have = chain.balance(account).await?;
+        if have < need && !matches!(delivery, Delivery::DryRun) {
+            return Err(Error::NoFunds { account, have, need }.into());
+        }
         if matches!(delivery, Delivery::Safe(_)) {
             let rules = chain.block_rules().await?;
             let max_gas = if rules.is_amsterdam { MAX_AMSTERDAM_BATCH_GAS } else { MAX_BATCH_GAS };
             return Ok(simulated.steps_within(max_gas.min(rules.gas_limit / 3 * 2)));
-        }
-        if let (Delivery::Key(_), Some(price)) = (delivery, chain.gas_price().await?) {
-            let have = chain.balance(account).await?;
-            let own = steps.iter().filter(|step| step.chain_id == chain.chain_id());
-            let gas = U256::from(simulated.total_gas()) * U256::from(price.total());
-            let need = own.fold(gas, |need, step| need.saturating_add(step.request.value));
-            if have < need {
-                return Err(Error::NoFunds { account, have, need }.into());
-            }
         }
         Ok(simulated.gas.len())
     }

@@ -2,9 +2,9 @@
 //!
 //! Its operators are read like those of an `OperatorRegistry`: see [`answer`](super::answer).
 
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{Address, B256, U256, address};
 use alloy_sol_types::{SolCall, SolError, SolValue, sol};
-use eigenshift_types::{Amount, duration};
+use eigenshift_types::{Amount, StakeSet, duration};
 use serde::Serialize;
 
 pub use self::abi::Terms;
@@ -56,6 +56,22 @@ pub mod abi {
     }
 }
 
+/// Returns EigenLayer's allocation manager and key registrar on a public chain, as of its version 1.9.0.
+#[must_use]
+pub const fn known_core(chain_id: u64) -> Option<(Address, Address)> {
+    match chain_id {
+        1 => Some((
+            address!("0x948a420b8CC1d6BFd0B6087C2E7c344a2CD0bc39"),
+            address!("0x54f4bC6bDEbe479173a2bbDc31dD7178408A57A4"),
+        )),
+        11_155_111 => Some((
+            address!("0x42583067658071247ec8CE0A516A58f682002d07"),
+            address!("0xA4dB30D08d8bbcA00D40600bee9F029984dB162a"),
+        )),
+        _ => None,
+    }
+}
+
 /// The most members that a refresh can read.
 #[must_use]
 pub fn max_members(strategies: usize) -> usize {
@@ -68,10 +84,13 @@ impl Terms {
         Ok([&init_code(COMPILED)?[..], &self.abi_encode()].concat())
     }
 
-    /// Whether the contract at `registry` is this release's, with these terms. Any contract can imitate the getters.
+    /// Whether the registry of `set` is this release's contract with these terms, and reads that set from EigenLayer's own core. Any
+    /// contract can imitate the getters, and another key registrar could replace every member's key.
     #[must_use]
-    pub fn are_those_of(&self, registry: Address) -> bool {
-        self.creation().is_ok_and(|code| FACTORY.create2_from_code(B256::ZERO.0, code) == registry)
+    pub fn are_genuine(&self, set: StakeSet, chain_id: u64) -> bool {
+        self.creation().is_ok_and(|code| FACTORY.create2_from_code(B256::ZERO.0, code) == set.registry)
+            && (self.avs, self.operatorSetId) == (set.avs, set.id)
+            && known_core(chain_id).is_none_or(|core| core == (self.allocationManager, self.keyRegistrar))
     }
 }
 
@@ -215,11 +234,56 @@ impl State {
             if unenrolled.is_empty() { "refresh the stake registry" } else { "enrol members in the stake registry" };
         Ok(Some(Job { what, request, gas: reply.gasUsed, allowance: reply.allowance }))
     }
+
+    /// Returns the first of these that is refunded in full: all enrolments, one, or a refresh without them. Failing that, it is the
+    /// last of them that is needed and possible.
+    #[eigenshift_env::boxed]
+    pub async fn next_job(&self, chain: &dyn Chain, price: GasPrice) -> Result<Option<Job>, Error> {
+        let unenrolled = self.roster(chain).await?.unenrolled;
+        let mut choices = vec![&unenrolled[..], unenrolled.get(..1).unwrap_or_default(), &[]];
+        choices.dedup();
+        let mut found = None;
+        for operators in choices {
+            match self.job(chain, operators).await {
+                Ok(Some(job)) if job.loss(price).is_zero() => return Ok(Some(job)),
+                // A member with stake must be enrolled first.
+                Err(Error::Reverted(_)) if found.is_some() => {}
+                job => found = job?.or(found),
+            }
+        }
+        Ok(found)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_this_releases_code_on_eigenlayers_own_core_is_genuine() {
+        let (manager, registrar) = known_core(1).unwrap();
+        let is_genuine = |manager, registrar, change: fn(&mut StakeSet)| {
+            let terms = Terms {
+                allocationManager: manager,
+                keyRegistrar: registrar,
+                avs: Address::ZERO,
+                operatorSetId: 0,
+                strategies: Vec::new(),
+                minTotalStake: Default::default(),
+                warmUp: 0,
+                grace: 0,
+                dailyRefunds: Default::default(),
+            };
+            let registry = FACTORY.create2_from_code(B256::ZERO.0, terms.creation().unwrap());
+            let mut set = StakeSet { registry, avs: terms.avs, id: 0 };
+            change(&mut set);
+            terms.are_genuine(set, 1)
+        };
+        assert!(is_genuine(manager, registrar, |_| {}));
+        assert!(!is_genuine(manager, manager, |_| {}) && !is_genuine(registrar, registrar, |_| {}));
+        assert!(!is_genuine(manager, registrar, |set| set.id = 1));
+        assert!(!is_genuine(manager, registrar, |set| set.registry = FACTORY));
+    }
 
     #[test]
     fn a_job_loses_what_exceeds_the_allowance_or_the_refunded_tip() {

@@ -6,7 +6,7 @@ use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::snapshots::{Problem, State, Terms};
-use eigenshift_chain::{TransactionRequest, Wallet, registry};
+use eigenshift_chain::{GasPrice, TransactionRequest, Wallet, registry};
 use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::tables::{Source, Verifier};
 use eigenshift_types::{Registry, StakeSet};
@@ -18,8 +18,9 @@ use crate::world::{Blocks, World, wallet};
 async fn maintain(world: &World, address: Address) -> State {
     loop {
         let state = State::read(world.chain(), address).await.unwrap();
-        let unenrolled = state.roster(world.chain()).await.unwrap().unenrolled;
-        let Some(job) = state.job(world.chain(), &unenrolled).await.unwrap() else { return state };
+        // Nothing is refunded here, so each step tries all alternatives.
+        let price = GasPrice { base_fee: 1, tip: 0 };
+        let Some(job) = state.next_job(world.chain(), price).await.unwrap() else { return state };
         world.setup().run(&job.request).await.unwrap();
     }
 }
@@ -49,7 +50,6 @@ async fn a_member_without_a_key_cannot_sign_and_pruned_state_gives_the_same_oper
     let creation = TransactionRequest { data: terms.creation().unwrap().into(), ..TransactionRequest::default() };
     let deployed = owner.run(&creation).await.unwrap();
     let address = deployed.contract.unwrap();
-    assert!(!terms.are_those_of(address), "only the factory's address proves the code");
     let stakes = Registry::StakeRegistry(StakeSet { registry: address, avs: set.avs, id: 0 });
     let by = |number: usize| Setup { wallet: &wallets[number], ..world.setup() };
     let contracts = async || OperatorSetContracts::find(world.chain(), set, world.head().await.hash).await.unwrap();

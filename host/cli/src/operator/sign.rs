@@ -8,7 +8,7 @@ use eigenshift_config::FromText;
 use eigenshift_env::Env;
 use eigenshift_service::keys;
 use eigenshift_service::wallet::{Account, Cast, Options, Plan};
-use eigenshift_team::known_contracts;
+use eigenshift_team::known_registry;
 use eigenshift_types::Amount;
 use tokio::task::block_in_place;
 
@@ -46,14 +46,8 @@ pub(super) async fn run(args: SignArgs) -> Result<(), CliError> {
         Some(path) => Account::Key(Arc::new(block_in_place(|| keys::account(path, args.password.source()))?)),
         None => Account::Cast(Cast(args.cast)),
     };
-    let options = Options {
-        rpc: args.rpc,
-        source_rpc: args.source_rpc,
-        account,
-        fund: args.fund,
-        known_contracts,
-        progress: say,
-    };
+    let options =
+        Options { rpc: args.rpc, source_rpc: args.source_rpc, account, fund: args.fund, known_registry, progress: say };
     let plan = Plan::read(&Env::real(), &args.file, options).await?;
     for (label, text) in plan.rows() {
         println!("{label:<16} {text}");

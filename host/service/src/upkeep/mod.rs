@@ -15,11 +15,11 @@ use std::time::Duration;
 use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::registry::snapshots::State;
-use eigenshift_chain::{Chain, Error, Signer};
+use eigenshift_chain::{Chain, Error, GasPrice, Signer};
 use eigenshift_engine::status::UpkeepStatus;
 use eigenshift_env::json_file::{JsonFile, WriteError};
 use eigenshift_node::Node;
-use eigenshift_types::{Address, Amount, AvsId, U256};
+use eigenshift_types::{Address, Amount, AvsId, B256, U256};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -27,13 +27,13 @@ use tracing::Instrument;
 
 use self::next::{Action, View, next, rank};
 
-/// A check takes four calls, of which one reads every member's stake.
+/// A check takes five calls, of which one reads every member's stake.
 const CHECK_INTERVAL: Duration = Duration::from_secs(120);
 const DEVELOPMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// 0.02 ether.
 pub(crate) const DEFAULT_LIMIT_WEI: u64 = 20_000_000_000_000_000;
 /// Each replacement of a stuck transaction raises its fees by an eighth.
-const MAX_BUMP: u32 = 6;
+const MAX_BUMP: usize = 6;
 const DAY_SECONDS: u64 = 86_400;
 
 /// Why a stake registry is not refreshed.
@@ -104,8 +104,16 @@ struct Progress {
     need: (u32, usize),
     /// Whether this node has sent the last transaction. It then goes on, because an enrolment is followed by a refresh.
     has_turn: bool,
-    /// The nonce of a transaction that was not mined in time, and the bump of its replacement.
-    stuck: Option<(u64, u32)>,
+    pending: Pending,
+}
+
+/// The transactions with one nonce whose receipt the node has not seen.
+#[derive(Default)]
+struct Pending {
+    nonce: u64,
+    hashes: Vec<B256>,
+    /// Their highest loss, which is recorded.
+    loss: U256,
 }
 
 impl Upkeep {
@@ -157,46 +165,76 @@ impl Upkeep {
             warnings: state.problems().iter().map(ToString::to_string).collect(),
         };
         let Some(account) = &self.account else { return Ok(()) };
-        let Some(job) = state.job(chain, &state.roster(chain).await?.unenrolled).await? else {
-            progress.need = (state.sequence, 0);
-            return Ok(());
-        };
-        let checks = if progress.need.0 == state.sequence { progress.need.1 } else { 0 };
-        progress.need = (state.sequence, checks + 1);
-        let price = chain.gas_price().await?.ok_or(Error::Unusable("the chain has no gas price".to_owned()))?;
         let day = state.head.timestamp / DAY_SECONDS;
-        let lost_today = self.losses.read::<Losses>().await.filter(|losses| losses.day == day).unwrap_or_default().wei;
+        self.settle(account.address(), &mut progress.pending, day).await?;
+        let price = chain.gas_price().await?.ok_or(Error::Unusable("the chain has no gas price".to_owned()))?;
+        // Only a node that waits for its turn keeps counting, so that the turns start anew after a refusal.
+        let (sequence, checks) = std::mem::take(&mut progress.need);
+        let checks = if sequence == state.sequence { checks } else { 0 };
+        let Some(job) = state.next_job(chain, price).await? else { return Ok(()) };
+        let pending = &mut progress.pending;
         let view = View {
             rank: if has_turn { 0 } else { rank(members, self.operator, state.sequence) },
             checks,
             seconds_left: state.seconds_left(),
-            loss: job.loss(price),
-            lost_today,
+            loss: job.loss(price).saturating_sub(pending.loss),
+            lost_today: self.lost_on(day).await,
             limit: self.limit,
         };
-        match next(view) {
-            Action::AwaitTurn => return Ok(()),
-            Action::Refuse(why) => return Err(why),
-            Action::Send => {}
+        let action = next(view)?;
+        progress.need = (state.sequence, checks + 1);
+        if action == Action::AwaitTurn {
+            return Ok(());
         }
-        let record = async |loss: U256| self.losses.write(&Losses { day, wei: lost_today.saturating_add(loss) }).await;
-        let nonce = chain.transaction_count(account.address()).await?;
-        let bump = progress.stuck.filter(|(stuck, _)| *stuck == nonce).map_or(0, |(_, bump)| bump);
-        let transaction = chain.prepare(account.as_ref(), &job.request, nonce, bump).await?;
-        // A replacement is counted already.
-        if !view.loss.is_zero() && bump == 0 {
-            record(view.loss).await?;
-        }
-        progress.stuck = Some((nonce, MAX_BUMP.min(bump + 1)));
+        pending.nonce = chain.transaction_count(account.address()).await?;
+        let bump = pending.hashes.len().min(MAX_BUMP).try_into().unwrap_or_default();
+        let transaction = chain.prepare(account.as_ref(), &job.request, pending.nonce, bump).await?;
+        // A replacement offers a higher tip.
+        let tip = transaction.fees_and_gas().map_or(price.tip, |(fees, _)| fees.tip);
+        let loss = job.loss(GasPrice { tip, ..price }).saturating_sub(pending.loss);
+        next(View { loss, ..view })?;
+        self.record(day, loss).await?;
+        pending.loss += loss;
+        pending.hashes.push(transaction.hash);
         tracing::info!(tx = %transaction.hash, "{}", job.what);
         let receipt = send_and_wait(chain, &self.losses.env, &transaction, interval.max(CHECK_INTERVAL / 4)).await?;
         if !receipt.success {
-            record(receipt.fee).await?;
             return Err(Error::TransactionFailed(receipt.tx).into());
         }
+        *pending = Pending::default();
         // Behind a load balancer, the next read may miss the transaction.
         progress.has_turn = chain.head().await?.block.number >= receipt.block.number;
         Ok(())
+    }
+
+    /// Forgets transactions that are mined or dropped. One that has reverted is not refunded.
+    async fn settle(&self, account: Address, pending: &mut Pending, day: u64) -> Result<(), UpkeepError> {
+        if pending.hashes.is_empty() {
+            return Ok(());
+        }
+        let is_offered = self.chain.pending_count(account).await? > pending.nonce;
+        if is_offered && self.chain.transaction_count(account).await? <= pending.nonce {
+            return Ok(());
+        }
+        for hash in &pending.hashes {
+            if let Some(receipt) = self.chain.receipt(*hash).await?.filter(|receipt| !receipt.success) {
+                self.record(day, receipt.fee.saturating_sub(pending.loss)).await?;
+                break;
+            }
+        }
+        *pending = Pending::default();
+        Ok(())
+    }
+
+    async fn lost_on(&self, day: u64) -> U256 {
+        self.losses.read::<Losses>().await.filter(|losses| losses.day == day).unwrap_or_default().wei
+    }
+
+    async fn record(&self, day: u64, loss: U256) -> Result<(), WriteError> {
+        if loss.is_zero() {
+            return Ok(());
+        }
+        self.losses.write(&Losses { day, wei: self.lost_on(day).await.saturating_add(loss) }).await
     }
 }
 

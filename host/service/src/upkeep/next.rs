@@ -23,11 +23,10 @@ pub(super) struct View {
     pub limit: U256,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Send,
     AwaitTurn,
-    Refuse(UpkeepError),
 }
 
 /// Each of the registry's transactions makes the next member the first. A node that counts as down comes last.
@@ -37,15 +36,15 @@ pub(super) fn rank(members: &[Address], operator: Address, sequence: u32) -> usi
     order.position(|member| *member == operator).unwrap_or(members.len())
 }
 
-pub(super) fn next(view: View) -> Action {
+pub(super) fn next(view: View) -> Result<Action, UpkeepError> {
     if !view.loss.is_zero() && view.seconds_left >= URGENT_SECONDS {
-        Action::Refuse(UpkeepError::NotRefunded(Amount(view.loss)))
+        Err(UpkeepError::NotRefunded(Amount(view.loss)))
     } else if view.lost_today.saturating_add(view.loss) > view.limit {
-        Action::Refuse(UpkeepError::Limit(Amount(view.limit)))
+        Err(UpkeepError::Limit(Amount(view.limit)))
     } else if view.checks < view.rank * CHECKS_PER_TURN {
-        Action::AwaitTurn
+        Ok(Action::AwaitTurn)
     } else {
-        Action::Send
+        Ok(Action::Send)
     }
 }
 
@@ -66,9 +65,9 @@ mod tests {
         let action = |checks, seconds_left, loss: u64, lost_today: u64| {
             let [loss, lost_today, limit] = [loss, lost_today, 10].map(U256::from);
             match next(View { rank: 1, checks, seconds_left, loss, lost_today, limit }) {
-                Action::Send => "send",
-                Action::AwaitTurn => "wait",
-                Action::Refuse(error) => error.code(),
+                Ok(Action::Send) => "send",
+                Ok(Action::AwaitTurn) => "wait",
+                Err(error) => error.code(),
             }
         };
         assert_eq!([1, 2].map(|checks| action(checks, URGENT_SECONDS, 0, 0)), ["wait", "send"]);

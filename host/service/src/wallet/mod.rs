@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use eigenshift_chain::networks::Network;
+use eigenshift_chain::registry::snapshots::{State, known_core};
 use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, EthereumOptions, RpcUrl, Signer, TransactionRequest};
 use eigenshift_env::Env;
@@ -56,8 +57,8 @@ pub struct Options {
     pub account: Account,
     /// The balance that the sender should have, and the upkeep account too.
     pub fund: Option<Amount>,
-    /// Returns EigenLayer's registry of operator sets and its allocation manager on a chain, if their addresses are built in.
-    pub known_contracts: fn(u64) -> Option<(Address, Address)>,
+    /// Returns EigenLayer's registry of operator sets on a chain, if its address is built in.
+    pub known_registry: fn(u64) -> Option<Address>,
     pub progress: Progress,
 }
 
@@ -119,9 +120,8 @@ impl Plan {
         if wallet.address() != account {
             return Err(WalletError::OtherAccount { operator: account, found: wallet.address() }.into());
         }
-        let known = (options.known_contracts)(file.source_chain_id);
         if let Some(set) = file.registry.tables()
-            && let Some((known, _)) = known
+            && let Some(known) = (options.known_registry)(file.source_chain_id)
             && set.registry != known
         {
             let why = format!("the file names the registry {}, but EigenLayer's is {known}", set.registry);
@@ -134,8 +134,11 @@ impl Plan {
             None => return Err(WalletError::NoSourceRpc(file.source_chain_id).into()),
         };
         let terms = Terms::read(&source, file.registry).await?;
-        if let Some(((_, known), named)) = known.zip(terms.manager).filter(|((_, known), named)| known != named) {
-            let why = format!("the registry names the allocation manager {named}, but EigenLayer's is {known}");
+        if let Registry::StakeRegistry(set) = file.registry
+            && known_core(file.source_chain_id).is_some()
+            && !State::read(&source, set.registry).await?.terms.are_genuine(set, file.source_chain_id)
+        {
+            let why = format!("{} is not this release's `StakeRegistry` on EigenLayer's own core", set.registry);
             return Err(WalletError::Suspicious(why).into());
         }
         let operator = Operator {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use alloy_primitives::address;
+use eigenshift_chain::registry::snapshots::known_core;
 use eigenshift_chain::rewards::rewards_coordinator;
 use eigenshift_types::{Address, Amount, RegistryKind, U256};
 
@@ -34,8 +35,6 @@ struct Network {
     chain_id: u64,
     /// The chains that have the verifiers, at the same addresses.
     destinations: [u64; 2],
-    allocation_manager: Address,
-    key_registrar: Address,
     registry: Address,
     verifiers: Schemes,
     calculators: Schemes,
@@ -61,8 +60,6 @@ static NETWORKS: [Network; 2] = [
     Network {
         chain_id: 1,
         destinations: [1, 8453],
-        allocation_manager: address!("0x948a420b8CC1d6BFd0B6087C2E7c344a2CD0bc39"),
-        key_registrar: address!("0x54f4bC6bDEbe479173a2bbDc31dD7178408A57A4"),
         registry: address!("0x9376A5863F2193cdE13e1aB7c678F22554E2Ea2b"),
         verifiers: Schemes {
             bn254: address!("0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"),
@@ -73,8 +70,6 @@ static NETWORKS: [Network; 2] = [
     Network {
         chain_id: 11_155_111,
         destinations: [11_155_111, 84_532],
-        allocation_manager: address!("0x42583067658071247ec8CE0A516A58f682002d07"),
-        key_registrar: address!("0xA4dB30D08d8bbcA00D40600bee9F029984dB162a"),
         registry: address!("0x287381B1570d9048c4B4C7EC94d21dDb8Aa1352a"),
         verifiers: Schemes {
             bn254: address!("0xff58A373c18268F483C1F5cA03Cf885c0C43373a"),
@@ -88,11 +83,10 @@ static NETWORKS: [Network; 2] = [
 pub(super) const NAMES: [(&str, u32, u32); 4] =
     [("ethereum", 1, 1), ("base", 8453, 1), ("sepolia", 11_155_111, 11_155_111), ("base-sepolia", 84_532, 11_155_111)];
 
-/// Returns EigenLayer's registry of operator sets, and its allocation manager, on a chain where operators register.
+/// Returns EigenLayer's registry of operator sets on a chain where operators register.
 #[must_use]
-pub fn known_contracts(chain_id: u64) -> Option<(Address, Address)> {
-    let network = NETWORKS.iter().find(|network| network.chain_id == chain_id)?;
-    Some((network.registry, network.allocation_manager))
+pub fn known_registry(chain_id: u64) -> Option<Address> {
+    NETWORKS.iter().find(|network| network.chain_id == chain_id).map(|network| network.registry)
 }
 
 /// Returns the verifier on a chain that gets the tables of `source_chain_id`.
@@ -106,8 +100,9 @@ pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: Registr
     eigenlayer.rewards_coordinator = eigenlayer.rewards_coordinator.or(rewards_coordinator(eigenlayer.chain_id));
     let network = NETWORKS.iter().find(|network| network.chain_id == eigenlayer.chain_id);
     if kind == RegistryKind::StakeRegistry {
-        eigenlayer.allocation_manager = eigenlayer.allocation_manager.or(network.map(|known| known.allocation_manager));
-        eigenlayer.key_registrar = eigenlayer.key_registrar.or(network.map(|known| known.key_registrar));
+        let (manager, registrar) = known_core(eigenlayer.chain_id).unzip();
+        eigenlayer.allocation_manager = eigenlayer.allocation_manager.or(manager);
+        eigenlayer.key_registrar = eigenlayer.key_registrar.or(registrar);
         eigenlayer.warm_up.get_or_insert(DEFAULT_DELAY);
         eigenlayer.grace.get_or_insert(DEFAULT_DELAY);
         let daily = eigenlayer.daily_refunds.get_or_insert(Amount(U256::from(DEFAULT_DAILY_REFUNDS_WEI)));

@@ -102,6 +102,11 @@ pub async fn eject(team: &Team, ejection: &Ejection, delivery: &Delivery) -> Res
         "its node keeps its place and its vote in the cluster until one operator runs `eigenshift cluster remove NODE`; \
          `eigenshift team status` shows the node's id",
     );
+    if team.file.eigenlayer.as_ref().is_some_and(|eigenlayer| eigenlayer.reuse_set) {
+        (team.progress)(
+            "the set is reused: its key counts at the earlier contract until you also eject it with that launch file",
+        );
+    }
     if let Some(state) = &snapshot.stake {
         return refresh(team, state, &ejection.operators, delivery).await;
     }
@@ -154,6 +159,13 @@ async fn check(snapshot: &Snapshot<'_>, lock: &Lock, operators: &BTreeSet<Addres
     }
     let (settings, _) = snapshot.planned_by_launch().await?;
     let mut weights = snapshot.weights(&settings.quorums).await?;
+    if let Some(state) = &snapshot.stake {
+        // Stake that is warming up answers nothing.
+        for (operator, stakes) in &mut weights {
+            let standing = state.standing(&team.chain, *operator).await?;
+            *stakes = vec![standing.slashable.min(standing.counted).into()];
+        }
+    }
     let could_answer = margin(&weights, &settings.quorums) != Margin::Empty;
     // An earlier ejection may still wait for the Safe's signatures.
     let leaving = leaving(snapshot, lock, operators, weights.keys().copied().collect()).await?;

@@ -17,7 +17,7 @@ pub enum RosterError {
     #[error("{0} is neither allowed nor registered: compare the address with those in `eigenshift team status`")]
     Unknown(Address),
     /// No operator with weight would remain, so nobody could answer a question.
-    #[error("no operator with weight would remain: let another operator register first")]
+    #[error("no operator with weight would remain: let another operator register first, and its stake warm up")]
     LastOperator,
 }
 

@@ -37,6 +37,7 @@ sol! {
 /// Has the Safe launch the AVS of a launch file. Returns what the last run prints.
 async fn deploy(rehearsal: &Rehearsal, file: &str) -> String {
     let launch = format!("eigenshift team launch {file}.toml --rpc $rpc --safe batch.json");
+    rehearsal.chain_node.fund(&rehearsal.safe.address.to_string(), 1);
     loop {
         let said = rehearsal.run(&launch).success();
         if !rehearsal.has_batch() {
@@ -93,6 +94,8 @@ async fn feature_four_nodes_keep_the_stake_fresh_for_30_days_through_changes_and
     rehearsal.section = rehearsal.section.replace("warm-up = \"0s\"\n", "");
     let mut operators = Operator::prepare_four(&rehearsal).await;
     rehearsal.write_launch_file(&operators);
+    let unfunded = rehearsal.run("eigenshift team launch launch.toml --rpc $rpc --safe batch.json");
+    assert!(unfunded.code == Some(1) && unfunded.err.contains("send ether") && !rehearsal.has_batch(), "{unfunded:#?}");
     let said = deploy(&rehearsal, "launch").await;
     assert!(said.contains("the first question can be answered 1d after") && !said.contains("ELIP"), "{said}");
     publish(&rehearsal, "launch", "my-avs");
