@@ -160,7 +160,7 @@ groups:
         for: 10m
         annotations:
           summary: "The stake registry of {{ $labels.avs }} expires within 60 hours, or has expired"
-          description: "No question can be asked after the expiry. Run `eigenshift registry refresh`. `eigenshift status` says why this node has not renewed the registry."
+          description: "No question can be asked after the expiry. Run `eigenshift registry refresh`. `eigenshift doctor` says why this node has not renewed the registry."
       - alert: EigenShiftStakeTooLow
         expr: eigenshift_stake_sufficient == 0
         for: 10m
@@ -172,7 +172,7 @@ groups:
         for: 10m
         annotations:
           summary: "The stake registry of {{ $labels.avs }} has less than its daily cap left for refunds"
-          description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift status` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
+          description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift doctor` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
       - alert: EigenShiftSourceChainWaits
         expr: eigenshift_source_chain_waiting == 1
         for: 5m

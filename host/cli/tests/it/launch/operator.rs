@@ -143,10 +143,15 @@ impl Operator {
         self.process = Some(process);
     }
 
-    /// Joins a further AVS on the running node, with the same signing key.
-    pub async fn join_again(&self, rehearsal: &Rehearsal, id: &str) {
+    pub fn share_key(&self) {
         let config = fs::read_to_string(self.folder.join("node.toml")).unwrap();
         write(&self.folder, "node.toml", &config.replace("[[avs]]\n", "[[avs]]\nshare-bls-key = true\n"));
+        self.run("avs pause my-avs --config node.toml");
+        self.run("avs resume my-avs --config node.toml");
+    }
+
+    /// Joins a further AVS on the running node, with the same signing key.
+    pub fn join_again(&self, rehearsal: &Rehearsal, id: &str) {
         write(&self.folder, "next.toml", &rehearsal.text(&format!("{id}.toml")));
         let rpc = rehearsal.chain_node.url();
         let mut join = format!(
@@ -165,7 +170,11 @@ impl Operator {
 
     /// The account with which its node refreshes the stake registry.
     pub fn upkeep(&self) -> Address {
-        shown(&fs::read_to_string(self.folder.join("log")).unwrap(), "upkeep ").unwrap().parse().unwrap()
+        shown(&self.log(), "upkeep ").unwrap().parse().unwrap()
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.folder.join("log")).unwrap()
     }
 
     /// Takes the one wallet step, while `avs join` waits.

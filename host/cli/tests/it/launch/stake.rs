@@ -97,7 +97,7 @@ async fn feature_four_nodes_keep_the_stake_fresh_for_30_days_through_changes_and
     let unfunded = rehearsal.run("eigenshift team launch launch.toml --rpc $rpc --safe batch.json");
     assert!(unfunded.code == Some(1) && unfunded.err.contains("send ether") && !rehearsal.has_batch(), "{unfunded:#?}");
     let said = deploy(&rehearsal, "launch").await;
-    assert!(said.contains("the first question can be answered 1d after") && !said.contains("ELIP"), "{said}");
+    assert!(said.contains("the first question can be answered 24h after") && !said.contains("ELIP"), "{said}");
     publish(&rehearsal, "launch", "my-avs");
     for joined in 0..operators.len() {
         operators[joined].join(&rehearsal, joined == 0).await;
@@ -184,8 +184,7 @@ async fn long_anybody_revives_a_lapsed_registry_and_an_ejection_finishes_without
     // Without ether, the node only watches.
     rehearsal.chain_node.fund(&operators[0].upkeep().to_string(), 0);
     rehearsal.advance_clock(4 * DAY).await;
-    let warns =
-        async || operators[0].run("status --config node.toml").contains("stake registry expires in").then_some(());
+    let warns = async || operators[0].log().contains("stake registry expires in").then_some(());
     rehearsal.until("the node warns", warns).await;
     rehearsal.advance_clock(4 * DAY).await;
     let status = rehearsal.run("eigenshift team status launch.toml --rpc $rpc");
@@ -240,6 +239,7 @@ async fn reuse_the_set_of(program: &Path) {
     rehearsal.until_table_has(&operators[..1]).await;
     until_all(&rehearsal, &operators[..1], "the cluster runs", |status| status.settings.is_some()).await;
     let user = rehearsal.payer();
+    operators[0].share_key();
     operators[0].run("avs pause my-avs --config node.toml");
     user.send(old, askCall { number: U256::from(5) }.abi_encode()).await.unwrap();
 
@@ -259,7 +259,7 @@ async fn reuse_the_set_of(program: &Path) {
     write(&rehearsal.team, "second.toml", &next.replace("slasher", "reuse-set = true\nslasher"));
     deploy(&rehearsal, "second").await;
     let new = publish(&rehearsal, "second", "next");
-    operators[0].join_again(&rehearsal, "next").await;
+    operators[0].join_again(&rehearsal, "next");
     operators[0].run("avs resume my-avs --config node.toml");
 
     let value = U256::from(10_u64.pow(17));
