@@ -43,12 +43,12 @@ pub fn price_mirror(workspace: &Workspace) -> Result<()> {
 }
 
 pub fn launch_file_on_eigenlayer(workspace: &Workspace) -> Result<()> {
-    for kind in ["operator-set", "ecdsa-operator-set"] {
+    for kind in ["stake-registry", "operator-set", "ecdsa-operator-set"] {
         let commands = format!(
             "export EIGENSHIFT_EIGENLAYER='{}'\ncheck_launch_file {kind}\ngrep '\"{kind}\"' localnet/my-avs.toml",
             eigenlayer_contracts().display()
         );
-        run(workspace, &format!("a local network with an {kind}"), &commands)?;
+        run(workspace, &format!("a local network of the kind {kind}"), &commands)?;
     }
     Ok(())
 }

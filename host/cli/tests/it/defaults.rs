@@ -62,6 +62,7 @@ async fn a_launch_file_and_a_configuration_with_only_their_required_keys_get_no_
     testbed.until("the node is a voter", async || (!node.voters("a").is_empty()).then_some(())).await;
     assert!(run(&node, "status").success().contains("confirmations 2"));
     assert!(run(&node, "doctor").out.contains("a margin"));
-    node.stop();
+    // A node that stops warns that it no longer leads.
     assert_eq!(warnings(&node.logged()), [""; 0]);
+    node.stop();
 }
