@@ -184,7 +184,7 @@ fn long_the_demo_runs_on_eigenlayers_contracts() {
     assert!(out.contains("with EigenLayer's contracts") && out.contains("Signatures: BLS"), "{out}");
 
     let refused = finish(command.env_remove("EIGENSHIFT_EIGENLAYER"), TIMEOUT);
-    assert!(refused.code == Some(1) && refused.err.contains("cargo xtask eigenlayer"), "{refused:?}");
+    assert!(refused.code == Some(1) && refused.err.contains("agree to their download"), "{refused:?}");
 }
 
 #[test]
