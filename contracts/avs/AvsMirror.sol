@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
+import {IHomeChecker} from "../interfaces/IHomeChecker.sol";
 import {AvsBase, ICertificateChecker} from "./AvsBase.sol";
 
 /// @title Verifies the answers of an `AvsBase` contract on another chain, and handles each at most once
@@ -13,9 +14,9 @@ abstract contract AvsMirror {
     /// @notice The contract whose answers count, and the rules for their certificates.
     /// @param schemaHash its `avsSchemaHash()`
     /// @param quorumNumbers its `quorums()`; at most 32
-    /// @param firstIndex earlier questions are refused, such as those that a former mirror has handled
-    /// @param graceBlocks for how many blocks of this chain a superseded operator table still counts. One that was
-    /// superseded before this contract's deployment never does.
+    /// @param firstIndex earlier questions are refused. `team mirror` gives the home contract's `count()`.
+    /// @param graceBlocks only for EigenLayer's operator tables: for how many blocks of this chain a superseded one still
+    /// counts. One that was superseded before this contract's deployment never does.
     struct Home {
         uint256 chainId;
         address avs;
@@ -54,6 +55,8 @@ abstract contract AvsMirror {
     error BeforeFirstIndex(uint32 index, uint32 firstIndex);
     /// @notice The batch does not list this answer: it is altered, or belongs to another batch, contract or schema.
     error NotInBatch(bytes32 digest);
+    /// @notice The batch's block is before the question's, or more than `maxSpan` blocks after it.
+    error BatchBlockOutOfRange(uint32 batchBlock, uint32 questionBlock);
     /// @notice Too little stake of one quorum has signed.
     error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
     /// @notice Less than `needed` gas was left before a hook. Raise the gas limit, or deliver fewer answers.
@@ -82,10 +85,12 @@ abstract contract AvsMirror {
     uint32 private immutable _firstIndex;
     uint32 private immutable _graceBlocks;
     uint256 private immutable _deploymentBlock;
+    /// @dev Whether the checker is an `IHomeChecker`. Otherwise a certificate names its operator table, and signs that.
+    bool private immutable _hasHomeSnapshots;
 
     bool private transient _isDelivering;
 
-    /// @param checker_ a `TableChecker`, `EcdsaTableChecker` or `RegistryCopy` on this chain
+    /// @param checker_ a `FollowerRegistry`, `RegistryCopy`, `TableChecker` or `EcdsaTableChecker` on this chain
     constructor(ICertificateChecker checker_, Home memory home_) {
         uint256 quorumCount = home_.quorumNumbers.length;
         if (address(checker_).code.length == 0 || home_.avs == address(0)) revert InvalidHome();
@@ -101,6 +106,9 @@ abstract contract AvsMirror {
         _firstIndex = home_.firstIndex;
         _graceBlocks = home_.graceBlocks;
         _deploymentBlock = block.number;
+        (bool succeeded, bytes memory reply) =
+            address(checker_).staticcall(abi.encodeCall(IHomeChecker.snapshotAt, type(uint32).max));
+        _hasHomeSnapshots = succeeded && reply.length == 32;
     }
 
     /// @notice Checks a certificate, and runs the hook for each answer that is neither delivered nor expired. Anybody may
@@ -116,7 +124,8 @@ abstract contract AvsMirror {
         _isDelivering = true;
         if (digests.length == 0 ? answers.length != 1 : answers.length == 0) revert InvalidAnswerCount(answers.length);
         _requireUndelivered(answers);
-        _requireThreshold(_signedDigest(answers, batchBlock, digests), proof);
+        uint32 signedBlock = digests.length == 0 ? answers[0].question.createdBlock : batchBlock;
+        _requireThreshold(_signedDigest(answers, batchBlock, digests), signedBlock, proof);
         for (uint256 i = 0; i < answers.length; i++) {
             AvsBase.Question calldata question = answers[i].question;
             if (!isDelivered(question.index) && !_isPastDeadline(question)) _tryHook(answers[i]);
@@ -150,6 +159,11 @@ abstract contract AvsMirror {
     /// @notice The gas that each hook gets, whatever the sender has estimated. Unused gas costs nothing.
     function deliveryGas() public view virtual returns (uint32) {
         return 1_000_000;
+    }
+
+    /// @notice Must equal the home contract's `maxSpan()`.
+    function maxSpan() public view virtual returns (uint32) {
+        return 64;
     }
 
     /// @dev Handles a certified answer. Answers arrive in any order, until `question.deadline` by this chain's clock.
@@ -187,9 +201,16 @@ abstract contract AvsMirror {
         uint256 position = 0;
         for (uint256 i = 0; i < answers.length; i++) {
             position = _findDigest(digests, _answerDigest(answers[i]), position);
+            _requireSpan(batchBlock, answers[i].question.createdBlock);
         }
         bytes32 list = keccak256(abi.encodePacked(digests));
         return keccak256(abi.encode(BATCH_TYPEHASH, _homeChainId, _homeAvs, batchBlock, list));
+    }
+
+    function _requireSpan(uint32 batchBlock, uint32 questionBlock) private view {
+        if (batchBlock < questionBlock || batchBlock - questionBlock > maxSpan()) {
+            revert BatchBlockOutOfRange(batchBlock, questionBlock);
+        }
     }
 
     /// @dev Starts at the previous answer's position, so that answers in the batch's order need one pass in all.
@@ -208,19 +229,23 @@ abstract contract AvsMirror {
         return keccak256(abi.encode(digest, bytes32(0)));
     }
 
-    function _requireThreshold(bytes32 digest, bytes calldata proof) private {
-        // The home chain's block numbers mean nothing here. The checker refuses what was superseded by this block.
-        // Before its first note it would refuse no table, so the block never precedes the deployment.
-        bool isYoung = block.number < _deploymentBlock + _graceBlocks;
-        // forge-lint: disable-next-line(unsafe-typecast)
-        uint32 referenceBlock = uint32(isYoung ? _deploymentBlock : block.number - _graceBlocks);
-        (uint96[] memory signed, uint96[] memory total) =
-            checker.checkCertificate(digest, _quorums(), referenceBlock, proof);
+    function _requireThreshold(bytes32 digest, uint32 signedBlock, bytes calldata proof) private {
+        (uint96[] memory signed, uint96[] memory total) = _hasHomeSnapshots
+            ? IHomeChecker(address(checker)).checkHomeCertificate(digest, _quorums(), signedBlock, proof)
+            : checker.checkCertificate(digest, _quorums(), _graceStart(), proof);
         for (uint256 i = 0; i < _quorumCount; i++) {
             if (signed[i] == 0 || uint256(signed[i]) * 100 < uint256(total[i]) * _thresholdPercentage) {
                 revert ThresholdNotMet(signed[i], total[i]);
             }
         }
+    }
+
+    /// @dev A table checker refuses what was superseded by this block. Before its first note it would refuse no table, so
+    /// the block never precedes the deployment.
+    function _graceStart() private view returns (uint32) {
+        bool isYoung = block.number < _deploymentBlock + _graceBlocks;
+        // forge-lint: disable-next-line(unsafe-typecast)
+        return uint32(isYoung ? _deploymentBlock : block.number - _graceBlocks);
     }
 
     function _tryHook(Answer calldata answer) private {

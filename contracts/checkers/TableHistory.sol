@@ -29,13 +29,6 @@ abstract contract TableHistory is ITableHistory {
     /// @dev Returns the timestamp of the verifier's newest table, or 0 if it has none.
     function _newestTable() internal view virtual returns (uint32);
 
-    /// @dev Call this when `_newestTable()` has fallen from `withdrawn` to its previous value.
-    function _withdrawNote(uint32 withdrawn) internal {
-        if (_notes.latest() == withdrawn) _notes.pop();
-        // The note may have replaced another one of the same block.
-        noteTable();
-    }
-
     function _checkTable(uint32 certified, uint32 referenceBlock) internal {
         noteTable();
         // Saves the search in the usual case.

@@ -2,16 +2,20 @@
 pragma solidity ^0.8.27;
 
 import {Owned} from "../access/Owned.sol";
-import {TableHistory} from "../checkers/TableHistory.sol";
 import {ICertificateChecker} from "../interfaces/ICertificateChecker.sol";
+import {IHomeChecker} from "../interfaces/IHomeChecker.sol";
 import {BN254} from "../libraries/BN254.sol";
 import {History} from "../libraries/History.sol";
 import {Membership, OperatorRegistry} from "./OperatorRegistry.sol";
 
-/// @title Checks the proofs of an `OperatorRegistry` on another chain, for an `AvsMirror`
-/// @notice The owner posts a snapshot of quorum 0 after each change at home. A snapshot's number is its home block.
-/// @dev Nothing proves a snapshot, so the owner is trusted, as it is with the stakes at home.
-contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
+// Durations are days, so a validator gains nothing from the block's time.
+// forge-lint: disable-start(block-timestamp)
+
+/// @title Checks the proofs of one of this project's BN254 registries on another chain, for an `AvsMirror`
+/// @notice The owner posts a snapshot of quorum 0 for each change at home, and again before the newest one expires. A
+/// snapshot's number is its home block. It counts from there until its successor's.
+/// @dev Nothing proves a snapshot, so the owner can make a mirror accept anything.
+contract RegistryCopy is ICertificateChecker, IHomeChecker, Owned {
     using History for History.Checkpoint[];
 
     struct Snapshot {
@@ -19,10 +23,12 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         uint96 totalStake;
         /// @dev `stakes` cannot be cleared, so the number is never used again.
         bool isWithdrawn;
+        uint40 validUntil;
         mapping(bytes32 id => uint96) stakes;
+        bytes32 contents;
     }
 
-    /// @notice From this block on, earlier snapshots are superseded.
+    /// @notice From this home block on, earlier snapshots do not count.
     event SnapshotPosted(uint32 indexed homeBlock, uint256 operators, uint96 totalStake);
     /// @notice The previous snapshot is the newest again.
     event SnapshotWithdrawn(uint32 indexed homeBlock);
@@ -31,10 +37,19 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
     error InvalidEncoding();
     /// @notice Snapshots only have quorum 0.
     error OtherQuorums();
-    /// @notice Only the newest snapshot can be withdrawn.
+    /// @notice Only the newest snapshot can be withdrawn, and a new one needs a higher number.
     error NotNewestSnapshot(uint32 newest);
     /// @notice A snapshot with this number was withdrawn. Post a later block.
     error NumberWithdrawn();
+    /// @notice No snapshot may stay valid for longer than `MAX_LIFETIME` from now.
+    error LifetimeTooLong();
+    /// @notice The snapshot has expired. The owner must post a newer one.
+    error StakeExpired();
+    /// @notice Only an `AvsMirror` of this release can use a copy, because it passes the signed home block.
+    error NeedsHomeBlock();
+
+    /// @notice A day more than `team mirror` asks for, because the clocks of two chains differ.
+    uint256 public constant MAX_LIFETIME = 15 days;
 
     /// @dev Block and value of each checkpoint are both the snapshot's number.
     History.Checkpoint[] private _numbers;
@@ -46,44 +61,47 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         owner = owner_;
     }
 
-    /// @notice Posts what the registry's `operatorState([0])` returns at the end of `homeBlock`.
-    /// @param keys the operators' keys in G1, sorted by id. Without any, no proof counts after the grace period.
-    function post(uint32 homeBlock, uint256[2][] calldata keys, uint96[] calldata stakes) external onlyOwner {
-        if (homeBlock <= _newestTable()) revert TableSuperseded(homeBlock, _newestTable());
-        if (keys.length != stakes.length) revert Membership.LengthMismatch(keys.length, stakes.length);
+    /// @notice Posts what the registry's `operatorState([0])` returns at the end of `homeBlock`. The times are arguments, so
+    /// that a late transaction extends nothing.
+    /// @param keys the operators' keys in G1, sorted by id. Without any, no proof counts.
+    /// @param validUntil the last block time at which the snapshot accepts a certificate
+    /// @param previousUntil replaces that of the previous snapshot: the deadline of its last question
+    function post(
+        uint32 homeBlock,
+        uint256[2][] calldata keys,
+        uint96[] calldata stakes,
+        uint40 validUntil,
+        uint40 previousUntil
+    ) external onlyOwner {
+        if (homeBlock <= _newest()) revert NotNewestSnapshot(_newest());
+        if (validUntil > block.timestamp + MAX_LIFETIME) revert LifetimeTooLong();
+        if (previousUntil > block.timestamp + MAX_LIFETIME) revert LifetimeTooLong();
+        if (_numbers.length != 0) _snapshots[_newest()].validUntil = previousUntil;
         Snapshot storage snapshot = _snapshots[homeBlock];
-        if (snapshot.isWithdrawn) revert NumberWithdrawn();
-        bytes32 previous = 0;
-        for (uint256 i = 0; i < keys.length; i++) {
-            BN254.G1Point memory key = BN254.G1Point(keys[i][0], keys[i][1]);
-            bytes32 id = keccak256(abi.encode(key));
-            if (id <= previous || stakes[i] == 0 || BN254.isZero(key) || !BN254.isOnCurve(key)) {
-                revert InvalidEncoding();
-            }
-            previous = id;
-            snapshot.apk = BN254.plus(snapshot.apk, key);
-            snapshot.totalStake += stakes[i];
-            snapshot.stakes[id] = stakes[i];
-        }
+        _fill(snapshot, keys, stakes);
+        snapshot.validUntil = validUntil;
         _numbers.push(History.Checkpoint(homeBlock, homeBlock));
-        noteTable();
         emit SnapshotPosted(homeBlock, keys.length, snapshot.totalStake);
     }
 
     /// @notice Withdraws the newest snapshot, such as one whose number is too high for any other to follow.
-    /// @dev The previous snapshot counts again until the next `post`. The owner could post its operators anyway.
+    /// @dev The previous snapshot counts again until it expires. The owner could post its operators anyway.
     function withdraw(uint32 homeBlock) external onlyOwner {
-        if (homeBlock == 0 || homeBlock != _newestTable()) revert NotNewestSnapshot(_newestTable());
+        if (homeBlock == 0 || homeBlock != _newest()) revert NotNewestSnapshot(_newest());
         _snapshots[homeBlock].totalStake = 0;
         _snapshots[homeBlock].isWithdrawn = true;
         _numbers.pop();
-        _withdrawNote(homeBlock);
         emit SnapshotWithdrawn(homeBlock);
     }
 
-    /// @notice Returns the number of the newest snapshot at or before a home block, or 0 if there is none.
-    function snapshotAt(uint32 homeBlock) external view returns (uint32) {
+    /// @inheritdoc IHomeChecker
+    function snapshotAt(uint32 homeBlock) public view returns (uint32) {
         return uint32(_numbers.atBlock(homeBlock));
+    }
+
+    /// @notice Returns a snapshot's `keccak256(abi.encode(keys, stakes))`, and its expiry.
+    function posted(uint32 snapshot) external view returns (bytes32 contents, uint40 validUntil) {
+        return (_snapshots[snapshot].contents, _snapshots[snapshot].validUntil);
     }
 
     /// @notice Returns which keys have stake in a snapshot. A proof that omits the others as non-signers counts the same.
@@ -99,26 +117,51 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         return true;
     }
 
-    /// @inheritdoc ICertificateChecker
-    /// @dev The proof is `abi.encodePacked(uint32 snapshot, homeProof)`. The snapshot must not have been superseded by
-    /// the reference block, which is a block of this chain.
-    function checkCertificate(bytes32 digest, bytes calldata quorumNumbers, uint32 referenceBlock, bytes calldata proof)
+    /// @notice Always reverts: a block of this chain would leave the choice of the snapshot to the caller.
+    function checkCertificate(bytes32, bytes calldata, uint32, bytes calldata)
         external
+        pure
+        returns (uint96[] memory, uint96[] memory)
+    {
+        revert NeedsHomeBlock();
+    }
+
+    /// @inheritdoc IHomeChecker
+    function checkHomeCertificate(bytes32 digest, bytes calldata quorumNumbers, uint32 homeBlock, bytes calldata proof)
+        external
+        view
         returns (uint96[] memory signedStakes, uint96[] memory totalStakes)
     {
         if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) revert OtherQuorums();
-        // forge-lint: disable-next-line(unsafe-typecast)
-        uint32 number = proof.length < 4 ? 0 : uint32(bytes4(proof));
+        if (snapshotAt(homeBlock) == 0) revert NoSnapshot(homeBlock);
+        Snapshot storage snapshot = _snapshots[snapshotAt(homeBlock)];
+        if (snapshot.totalStake == 0) revert Membership.EmptyQuorum(0);
+        if (block.timestamp > snapshot.validUntil) revert StakeExpired();
         signedStakes = new uint96[](1);
         totalStakes = new uint96[](1);
-        totalStakes[0] = _snapshots[number].totalStake;
-        // Also if no snapshot has this number.
-        if (totalStakes[0] == 0) revert Membership.EmptyQuorum(0);
-        _checkTable(number, referenceBlock);
-        signedStakes[0] = _signedStake(_snapshots[number], digest, proof[4:]);
+        totalStakes[0] = snapshot.totalStake;
+        signedStakes[0] = _signedStake(snapshot, digest, proof);
     }
 
-    function _newestTable() internal view override returns (uint32) {
+    function _fill(Snapshot storage snapshot, uint256[2][] calldata keys, uint96[] calldata stakes) private {
+        if (keys.length != stakes.length) revert Membership.LengthMismatch(keys.length, stakes.length);
+        if (snapshot.isWithdrawn) revert NumberWithdrawn();
+        bytes32 previous = 0;
+        for (uint256 i = 0; i < keys.length; i++) {
+            BN254.G1Point memory key = BN254.G1Point(keys[i][0], keys[i][1]);
+            bytes32 id = keccak256(abi.encode(key));
+            if (id <= previous || stakes[i] == 0 || BN254.isZero(key) || !BN254.isOnCurve(key)) {
+                revert InvalidEncoding();
+            }
+            previous = id;
+            snapshot.apk = BN254.plus(snapshot.apk, key);
+            snapshot.totalStake += stakes[i];
+            snapshot.stakes[id] = stakes[i];
+        }
+        snapshot.contents = keccak256(abi.encode(keys, stakes));
+    }
+
+    function _newest() private view returns (uint32) {
         return uint32(_numbers.latest());
     }
 
@@ -148,3 +191,4 @@ contract RegistryCopy is ICertificateChecker, Owned, TableHistory {
         }
     }
 }
+// forge-lint: disable-end(block-timestamp)

@@ -31,12 +31,31 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint16 words;
     }
 
+    /// @notice Where and until when a snapshot counts.
+    /// @param untilBlock the `fromBlock` of its successor, or zero without one
+    struct Span {
+        uint32 number;
+        uint32 fromBlock;
+        uint32 untilBlock;
+        uint40 validUntil;
+    }
+
+    /// @notice A key with stake in a snapshot.
+    /// @param canSign whether it has a point in G2
+    struct Entry {
+        bytes32 id;
+        address operator;
+        bool canSign;
+        uint96 stake;
+    }
+
     /// @dev The key has its seat in the snapshots from `firstSnapshot` to `lastSnapshot`.
     struct Key {
         address operator;
         uint16 seat;
         uint32 firstSnapshot;
         uint32 lastSnapshot;
+        bool canSign;
         BN254.G1Point g1;
         BN254.G2Point g2;
     }
@@ -45,6 +64,12 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
     struct FormerSeat {
         uint16 seat;
         uint32 firstSnapshot;
+        uint32 lastSnapshot;
+    }
+
+    /// @dev A key that had a seat before its present holder.
+    struct FormerHolder {
+        bytes32 id;
         uint32 lastSnapshot;
     }
 
@@ -90,11 +115,12 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
     Snapshot internal _newest;
     mapping(uint256 number => Snapshot) private _earlier;
     mapping(uint256 number => mapping(uint256 position => uint256)) private _words;
-    mapping(uint256 version => BN254.G1Point) private _apks;
+    mapping(uint256 version => BN254.G1Point) internal _apks;
     mapping(bytes32 id => Key) internal _keys;
     mapping(bytes32 id => FormerSeat[]) private _formerSeats;
     /// @dev The key that has each seat now. No key has the seat 0.
     mapping(uint256 seat => bytes32) internal _ids;
+    mapping(uint256 seat => FormerHolder[]) private _formerHolders;
 
     constructor(uint32 graceSeconds) {
         grace = graceSeconds;
@@ -120,15 +146,36 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 referenceBlockNumber,
         bytes calldata proof
     ) external view returns (uint96[] memory signedStakes, uint96[] memory totalStakes) {
-        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) {
-            // forge-lint: disable-next-line(unsafe-typecast)
-            revert EmptyQuorum(uint8(bytes1(quorumNumbers)));
-        }
         if (referenceBlockNumber >= block.number) revert InvalidReferenceBlock(referenceBlockNumber, block.number);
-        Snapshot memory snapshot = _at(referenceBlockNumber);
-        if (snapshot.total == 0) revert EmptyQuorum(0);
-        if (block.timestamp > snapshot.validUntil) revert StakeExpired();
-        return (_one(_signedStake(snapshot, digest, abi.decode(proof, (SignatureParams)))), _one(snapshot.total));
+        return _check(_at(referenceBlockNumber), digest, quorumNumbers, proof);
+    }
+
+    /// @notice Returns the snapshot that counts at the end of a block. It has the number 0 before the first one.
+    function spanAt(uint32 blockNumber) external view returns (Span memory) {
+        return span(_at(blockNumber).number);
+    }
+
+    /// @notice Does the same for a snapshot's number.
+    function span(uint32 number) public view returns (Span memory) {
+        Snapshot memory snapshot = _numbered(number);
+        return Span(snapshot.number, snapshot.fromBlock, _numbered(number + 1).fromBlock, snapshot.validUntil);
+    }
+
+    /// @notice Returns a snapshot's keys and stakes, in the order of their seats. There are none if it certifies nothing.
+    function entries(uint32 number) external view returns (Entry[] memory found) {
+        Snapshot memory snapshot = _numbered(number);
+        if (snapshot.total != 0) found = new Entry[](snapshot.words * PackedStakes.PER_WORD);
+        uint256 count = 0;
+        for (uint256 seat = 1; seat < found.length; seat++) {
+            uint96 stake = PackedStakes.decode(_seatStake(number, seat));
+            if (stake == 0) continue;
+            bytes32 id = number == _newest.number ? _ids[seat] : _holder(seat, number);
+            found[count++] = Entry(id, _keys[id].operator, _keys[id].canSign, stake);
+        }
+        // An empty array that was never allocated is Solidity's shared zero slot.
+        assembly ("memory-safe") {
+            if mload(found) { mstore(found, count) }
+        }
     }
 
     /// @notice Returns the operators whose stake counts now, sorted by id. There are none while the snapshot is expired.
@@ -179,12 +226,16 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 newest = _newest.number;
         Key storage former = _keys[_ids[seat]];
         if (former.seat == seat) former.lastSnapshot = newest;
+        // A key that has moved on may have had this seat for longer than its present one.
+        if (former.seat != 0 && (former.seat != seat || former.firstSnapshot <= newest)) {
+            _formerHolders[seat].push(FormerHolder(_ids[seat], newest));
+        }
         bytes32 id = _id(g1);
         Key storage key = _keys[id];
         if (key.seat != 0 && key.firstSnapshot <= key.lastSnapshot) {
             _formerSeats[id].push(FormerSeat(key.seat, key.firstSnapshot, key.lastSnapshot));
         }
-        _keys[id] = Key(operator, seat, newest + 1, type(uint32).max, g1, g2);
+        _keys[id] = Key(operator, seat, newest + 1, type(uint32).max, g2.X[0] | g2.X[1] != 0, g1, g2);
         _ids[seat] = id;
     }
 
@@ -211,13 +262,32 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
             apkVersion = number;
         }
         if (apkVersion == number) _apks[number] = apk;
-        for (uint256 i = 0; i < stakes.length; i++) {
-            if (stakes[i] != 0) _words[number][i] = stakes[i];
-        }
+        _storeStakes(number, stakes);
         if (old.validUntil > block.timestamp + grace) old.validUntil = uint40(block.timestamp + grace);
         _earlier[old.number] = old;
         _newest = Snapshot(number, uint32(block.number), validUntil, total, apkVersion, uint16(stakes.length));
         emit SnapshotAdded(number, total);
+    }
+
+    function _storeStakes(uint32 number, uint256[] memory stakes) internal {
+        for (uint256 i = 0; i < stakes.length; i++) {
+            if (stakes[i] != 0) _words[number][i] = stakes[i];
+        }
+    }
+
+    /// @dev Returns the signed and the total stake.
+    function _check(Snapshot memory snapshot, bytes32 digest, bytes calldata quorumNumbers, bytes calldata proof)
+        internal
+        view
+        returns (uint96[] memory, uint96[] memory)
+    {
+        if (quorumNumbers.length != 1 || quorumNumbers[0] != 0) {
+            // forge-lint: disable-next-line(unsafe-typecast)
+            revert EmptyQuorum(uint8(bytes1(quorumNumbers)));
+        }
+        if (snapshot.total == 0) revert EmptyQuorum(0);
+        if (block.timestamp > snapshot.validUntil) revert StakeExpired();
+        return (_one(_signedStake(snapshot, digest, abi.decode(proof, (SignatureParams)))), _one(snapshot.total));
     }
 
     function _newestStakes() internal view returns (uint256[] memory stakes) {
@@ -275,6 +345,20 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
             if (number >= former.firstSnapshot) return PackedStakes.decode(_seatStake(number, former.seat));
         }
         return 0;
+    }
+
+    /// @dev The key that had a seat in a snapshot in which the seat has stake.
+    function _holder(uint256 seat, uint32 number) private view returns (bytes32 id) {
+        id = _ids[seat];
+        FormerHolder[] storage holders = _formerHolders[seat];
+        for (uint256 i = holders.length; i != 0 && holders[i - 1].lastSnapshot >= number; i--) {
+            id = holders[i - 1].id;
+        }
+    }
+
+    /// @dev Empty if there is none with this number.
+    function _numbered(uint32 number) private view returns (Snapshot memory) {
+        return number == _newest.number ? _newest : _earlier[number];
     }
 
     /// @dev The last snapshot that began in or before a block. Number 0 is empty.

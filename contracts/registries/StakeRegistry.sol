@@ -78,6 +78,8 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
     uint256 private constant MAX_DELAY = 3 days;
     /// @dev The core never frees memory, whose price is quadratic.
     uint256 private constant MEMBERS_PER_CALL = 25;
+    /// @dev An address in calldata.
+    uint256 private constant ADDRESS_GAS = 368;
     address private constant BEACON_CHAIN_STRATEGY = 0xbeaC0eeEeeeeEEeEeEEEEeeEEeEeeeEeeEEBEaC0;
 
     ICoreAllocations public immutable allocationManager;
@@ -138,7 +140,7 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
             if (!_enrol(operators[i])) revert NothingToMaintain();
         }
         if (operators.length == 0 && !_refresh() && !isRenewal) revert NothingToMaintain();
-        return _refund(startGas, operators.length, isRenewal);
+        return _refund(startGas, operators.length * ADDRESS_GAS, 0, isRenewal);
     }
 
     /// @notice Whether the account is in the operator set now. Its stake may count later, or still count after it left.
@@ -208,7 +210,7 @@ contract StakeRegistry is Snapshots, UpkeepRefunds {
             member.carriedFrom = _newest.number;
             member.seat = _freeSeat();
             _seat(member.seat, operator, g1, g2);
-            emit Enrolled(operator, _id(g1), g2.X[0] | g2.X[1] != 0);
+            emit Enrolled(operator, _id(g1), _keys[_id(g1)].canSign);
         }
         member.enrolledAt = uint40(block.timestamp);
         _members[operator] = member;

@@ -17,8 +17,6 @@ abstract contract UpkeepRefunds {
     uint256 private constant TRANSACTION_GAS = 23_800;
     /// @dev The call's fixed arguments, and the refund.
     uint256 private constant UNMETERED_GAS = 10_400;
-    /// @dev An address in calldata. The calldata's length must not count, because padding is cheaper than its refund.
-    uint256 private constant ADDRESS_GAS = 368;
 
     /// @notice The most that is refunded on one day (UTC), in wei.
     uint96 public immutable dailyRefunds;
@@ -39,8 +37,9 @@ abstract contract UpkeepRefunds {
 
     /// @dev Call it last. Returns the transaction's gas, and the most that is refunded for it, in wei.
     /// @param startGas `gasleft()` when the work began
-    /// @param addresses how many the calldata lists
-    function _refund(uint256 startGas, uint256 addresses, bool isRenewal)
+    /// @param listGas for the lists in the calldata. Its length must not count, because padding is cheaper than its refund.
+    /// @param dataFee what a rollup charges besides the gas, in wei
+    function _refund(uint256 startGas, uint256 listGas, uint256 dataFee, bool isRenewal)
         internal
         returns (uint256 gasUsed, uint256 allowance)
     {
@@ -48,11 +47,11 @@ abstract contract UpkeepRefunds {
         uint256 spent = day == _day ? _refundedOnDay : 0;
         allowance = _min(address(this).balance, dailyRefunds - spent);
         if (!isRenewal) allowance -= _min(allowance, dailyRefunds / 2);
-        gasUsed = (_hasRefunded ? 0 : TRANSACTION_GAS) + UNMETERED_GAS + addresses * ADDRESS_GAS;
+        gasUsed = (_hasRefunded ? 0 : TRANSACTION_GAS) + UNMETERED_GAS + listGas;
         _hasRefunded = true;
         // From Amsterdam on, clearing a new slot returns gas.
         gasUsed += startGas - _min(startGas, gasleft());
-        uint256 amount = _min(allowance, gasUsed * _min(tx.gasprice, block.basefee + MAX_TIP));
+        uint256 amount = _min(allowance, gasUsed * _min(tx.gasprice, block.basefee + MAX_TIP) + dataFee);
         if (amount == 0) return (gasUsed, allowance);
         // Both are at most `dailyRefunds`.
         // forge-lint: disable-next-line(unsafe-typecast)

@@ -5,18 +5,21 @@ use std::process::Command;
 
 use anyhow::Result;
 use eigenshift_testing::setup::workspace::{self, Workspace};
-use eigenshift_testing::setup::{chain_tools, eigenlayer, packages};
+use eigenshift_testing::setup::{chain_tools, eigenlayer, optimism_contract, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 20] = [
+const LINTED: [&str; 24] = [
     "contracts/avs/AvsBase.sol",
     "contracts/avs/AvsMirror.sol",
     "contracts/avs/Fees.sol",
     "contracts/avs/ReceiptMeter.sol",
     "contracts/avs/SharedState.sol",
     "contracts/interfaces/IAvsConsumer.sol",
+    "contracts/interfaces/IHomeChecker.sol",
     "contracts/launch",
     "contracts/libraries/PackedStakes.sol",
+    "contracts/registries/Announcer.sol",
+    "contracts/registries/FollowerRegistry.sol",
     "contracts/registries/IEigenLayerCore.sol",
     "contracts/registries/RegistryCopy.sol",
     "contracts/registries/Snapshots.sol",
@@ -24,6 +27,7 @@ const LINTED: [&str; 20] = [
     "contracts/registries/UpkeepRefunds.sol",
     "contracts/test",
     "contracts/testing",
+    "host/eigenlayer/contracts/LocalBridge.sol",
     "testing/support/contracts/CountingMirror.sol",
     "testing/support/contracts/LoggedSquares.sol",
     "testing/support/contracts/PaidEcho.sol",
@@ -58,8 +62,12 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     // Not in foundry.toml, whose remappings reach the projects that use this repository as a library.
     let modules = chain_tools::install(workspace)?.modules;
     let remapping = format!("@openzeppelin/contracts/={}/@openzeppelin/contracts/", modules.display());
-    // foundry.toml lets the tests read only this path.
-    std::fs::create_dir_all(workspace.root.join("target/forge"))?;
+    // foundry.toml lets the tests read only these paths.
+    let optimism = workspace.root.join("target/forge/optimism");
+    std::fs::create_dir_all(&optimism)?;
+    for name in ["OptimismPortal2", "Proxy", "SystemConfig"] {
+        std::fs::copy(optimism_contract(name), optimism.join(format!("{name}.json")))?;
+    }
     std::fs::copy(eigenlayer::contracts(workspace)?, workspace.root.join("target/forge/eigenlayer.json"))?;
     let forge = || -> Result<Command> {
         let mut forge = command(workspace, &workspace.root)?;

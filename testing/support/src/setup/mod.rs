@@ -61,6 +61,17 @@ pub fn uniswap_contracts() -> PathBuf {
     })
 }
 
+/// The compiler's JSON of one of the OP stack's contracts. `EIGENSHIFT_OPTIMISM` overrides the folder of their npm package.
+pub fn optimism_contract(name: &str) -> PathBuf {
+    static FOLDER: Provided = OnceLock::new();
+    let package = provide(&FOLDER, "EIGENSHIFT_OPTIMISM", |workspace| {
+        let source = workspace.root.join("xtask/optimism");
+        let folder = packages::npm(workspace, &source, "optimism", "the OP stack's contracts")?;
+        Ok(folder.join("node_modules/@eth-optimism/contracts-bedrock"))
+    });
+    package.join(format!("forge-artifacts/{name}.sol/{name}.json"))
+}
+
 /// The `node_modules` with the package `standardwebhooks`. `EIGENSHIFT_WEBHOOKS` overrides it.
 pub fn webhook_modules() -> PathBuf {
     static FOLDER: Provided = OnceLock::new();
