@@ -113,6 +113,7 @@ contract FollowerRegistry is Snapshots, UpkeepRefunds, IFollower, IHomeChecker {
     }
 
     /// @notice Stores keys of an announced snapshot. Anybody may call it, and is refunded if that snapshot is the newest.
+    /// Only an account without code is also refunded for the calldata.
     /// @param contents what the registry's `entries(number)` returns
     /// @return gasUsed by the whole transaction
     /// @return allowance the most that is refunded for it, in wei
@@ -258,6 +259,8 @@ contract FollowerRegistry is Snapshots, UpkeepRefunds, IFollower, IHomeChecker {
         private
         returns (uint256, uint256)
     {
+        // A contract can pass the same entries to many calls, and pay for them once. So can an account under EIP-7702.
+        if (msg.sender != tx.origin || msg.sender.code.length != 0) return _refund(startGas, 0, 0, isRenewal);
         // An entry has four words, a key seven, and the rest of the transaction about eight.
         uint256 size = 32 * (4 * entryCount + 7 * keyCount + 8);
         (bool hasFee, bytes memory fee) =

@@ -146,7 +146,9 @@ abstract contract Snapshots is ICertificateChecker, ITableHistory {
         uint32 referenceBlockNumber,
         bytes calldata proof
     ) external view returns (uint96[] memory signedStakes, uint96[] memory totalStakes) {
-        if (referenceBlockNumber >= block.number) revert InvalidReferenceBlock(referenceBlockNumber, block.number);
+        if (referenceBlockNumber >= block.number) {
+            revert InvalidReferenceBlock(referenceBlockNumber, block.number);
+        }
         return _check(_at(referenceBlockNumber), digest, quorumNumbers, proof);
     }
 
