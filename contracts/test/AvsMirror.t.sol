@@ -156,6 +156,20 @@ contract AvsMirrorTest is AvsTest {
         mirror.runDeliveryHook(answers[0]);
     }
 
+    function test_aBatchsBlockIsWithinTheSpanAfterEachQuestion() public {
+        AvsMirror.Answer[] memory answers = _answers(hex"00");
+        uint32 asked = answers[0].question.createdBlock;
+        uint32 last = asked + avs.maxSpan();
+        uint32[2] memory outside = [asked - 1, last + 1];
+        for (uint256 i = 0; i < outside.length; i++) {
+            batchProof = certify(avs.batchDigest(outside[i], digests), DEPLOYMENT_BLOCK, 67);
+            vm.expectRevert(abi.encodeWithSelector(AvsMirror.BatchBlockOutOfRange.selector, outside[i], asked));
+            mirror.deliver(answers, outside[i], digests, batchProof);
+        }
+        mirror.deliver(answers, last, digests, certify(avs.batchDigest(last, digests), DEPLOYMENT_BLOCK, 67));
+        _assertRuns(1, 0, 0);
+    }
+
     function test_anIndexBelowTheFirstIsRefused() public {
         home.firstIndex = 1;
         vm.roll(DEPLOYMENT_BLOCK);

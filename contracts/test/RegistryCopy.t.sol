@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
+import {CountingMirror} from "../../testing/support/contracts/CountingMirror.sol";
+import {AvsBase, AvsMirror} from "../avs/AvsMirror.sol";
 import {BN254, Membership, OperatorRegistry} from "../registries/OperatorRegistry.sol";
-import {Owned, RegistryCopy, TableHistory} from "../registries/RegistryCopy.sol";
-import {vm} from "./Fixtures.sol";
+import {IHomeChecker, Owned, RegistryCopy} from "../registries/RegistryCopy.sol";
+import {Service, vm, withBlockHash} from "./Fixtures.sol";
 
 /// @dev Public keys in G2, for which there is no precompile. Elements of Fp2 have the imaginary part first.
 library G2 {
@@ -54,9 +56,12 @@ contract RegistryCopyTest {
     uint256 private constant OPERATORS = 6;
     address private constant OWNER = address(0xA11CE);
     bytes32 private constant DIGEST = keccak256("digest");
+    /// @dev The expiry of each snapshot, unless a test posts another.
+    uint40 private constant UNTIL = 14 days;
 
     OperatorRegistry private registry = new OperatorRegistry();
     RegistryCopy private copy = new RegistryCopy(OWNER);
+    Service private avs = new Service(registry);
 
     function setUp() public {
         address[] memory operator = new address[](1);
@@ -93,10 +98,7 @@ contract RegistryCopyTest {
         for (uint256 i = 0; i < found.length; i++) {
             vm.assertTrue(found[i] == (listed[i].X == BN254.scalar_mul(BN254.generatorG1(), 4).X));
         }
-        (uint96[] memory expected,) = copy.checkCertificate(DIGEST, hex"00", 0, abi.encodePacked(uint32(10), padded));
-        bytes memory trimmed = abi.encodePacked(uint32(10), _proof(63 ^ 4, 3));
-        (uint96[] memory signed,) = copy.checkCertificate(DIGEST, hex"00", 0, trimmed);
-        vm.assertTrue(signed[0] == expected[0]);
+        vm.assertEq(_signed(10, _proof(63 ^ 4, 3)), _signed(10, padded));
     }
 
     function test_aRepeatedNonSignerAndAForeignSignatureAreRefused() public {
@@ -105,26 +107,62 @@ contract RegistryCopyTest {
         params.sigma = _sign(keccak256("other"), 3);
         vm.assertFalse(_agree(10, abi.encode(params)));
         params.nonSignerPubkeys[1] = params.nonSignerPubkeys[0];
-        vm.expectPartialRevert(Membership.NonSignersNotAscending.selector);
-        copy.checkCertificate(DIGEST, hex"00", 0, abi.encodePacked(uint32(10), abi.encode(params)));
+        _expectRefusal(Membership.NonSignersNotAscending.selector, 10, abi.encode(params));
     }
 
-    function test_aSnapshotCountsUntilTheReferenceBlockReachesItsSuccessor() public {
+    function test_aSnapshotCountsOnlyForItsOwnHomeBlocks() public {
         _change(10, 3, 0);
-        vm.roll(500);
         vm.prank(OWNER);
-        copy.post(20, new uint256[2][](0), new uint96[](0));
+        copy.post(20, new uint256[2][](0), new uint96[](0), UNTIL, UNTIL);
         vm.assertTrue(copy.snapshotAt(9) == 0 && copy.snapshotAt(19) == 10 && copy.snapshotAt(20) == 20);
-        bytes memory proof = abi.encodePacked(uint32(10), _proof(3, 3));
-        copy.checkCertificate(DIGEST, hex"00", 499, proof);
-        vm.expectPartialRevert(TableHistory.TableSuperseded.selector);
-        copy.checkCertificate(DIGEST, hex"00", 500, proof);
+        bytes memory proof = _proof(3, 3);
+        vm.assertEq(_signed(10, proof), _signed(19, proof));
+        _expectRefusal(IHomeChecker.NoSnapshot.selector, 9, proof);
+        _expectRefusal(Membership.EmptyQuorum.selector, 20, proof);
         vm.expectPartialRevert(RegistryCopy.OtherQuorums.selector);
-        copy.checkCertificate(DIGEST, hex"01", 499, proof);
-        bytes[3] memory unknown = [bytes(""), hex"0000000b", hex"00000014"];
-        for (uint256 i = 0; i < unknown.length; i++) {
-            vm.expectPartialRevert(Membership.EmptyQuorum.selector);
-            copy.checkCertificate(DIGEST, hex"00", 499, unknown[i]);
+        copy.checkHomeCertificate(DIGEST, hex"01", 10, proof);
+        vm.expectPartialRevert(RegistryCopy.NeedsHomeBlock.selector);
+        copy.checkCertificate(DIGEST, hex"00", 10, proof);
+    }
+
+    function test_aSnapshotExpiresUnlessTheOwnerRenewsIt() public {
+        _change(10, 3, 0);
+        bytes memory proof = _proof(3, 3);
+        vm.warp(UNTIL);
+        _signed(30, proof);
+        vm.warp(UNTIL + 1);
+        _expectRefusal(RegistryCopy.StakeExpired.selector, 30, proof);
+        // A renewal that was stuck for two weeks extends nothing.
+        _post(20, UNTIL, UNTIL);
+        _expectRefusal(RegistryCopy.StakeExpired.selector, 30, proof);
+        _post(30, 2 * UNTIL, UNTIL);
+        _signed(30, proof);
+        _expectRefusal(RegistryCopy.StakeExpired.selector, 29, proof);
+    }
+
+    function test_aSuccessorSetsTheExpiryOfOnlyThePreviousSnapshot() public {
+        _change(10, 3, 0);
+        _post(20, UNTIL, 1 days);
+        _post(30, UNTIL, 2 days);
+        bytes memory proof = _proof(3, 3);
+        vm.warp(1 days);
+        _signed(19, proof);
+        vm.warp(1 days + 1);
+        _expectRefusal(RegistryCopy.StakeExpired.selector, 19, proof);
+        _signed(20, proof);
+        (uint256[2][] memory keys, uint96[] memory stakes) = _state();
+        (bytes32 contents, uint40 validUntil) = copy.posted(20);
+        vm.assertTrue(contents == keccak256(abi.encode(keys, stakes)) && validUntil == 2 days);
+    }
+
+    function test_noExpiryExceedsTheLifetime() public {
+        vm.warp(1 days);
+        _post(10, 16 days, 16 days);
+        (uint256[2][] memory keys, uint96[] memory stakes) = _state();
+        for (uint40 i = 0; i < 2; i++) {
+            vm.prank(OWNER);
+            vm.expectPartialRevert(RegistryCopy.LifetimeTooLong.selector);
+            copy.post(20, keys, stakes, 16 days + i, 16 days + 1 - i);
         }
     }
 
@@ -132,8 +170,8 @@ contract RegistryCopyTest {
         _change(10, 3, 0);
         (uint256[2][] memory keys, uint96[] memory stakes) = _state();
         vm.expectPartialRevert(Owned.NotOwner.selector);
-        copy.post(11, keys, stakes);
-        _assertRefused(10, keys, stakes, TableHistory.TableSuperseded.selector);
+        copy.post(11, keys, stakes, UNTIL, UNTIL);
+        _assertRefused(10, keys, stakes, RegistryCopy.NotNewestSnapshot.selector);
         _assertRefused(11, keys, new uint96[](1), Membership.LengthMismatch.selector);
         _assertRefused(11, keys, new uint96[](2), RegistryCopy.InvalidEncoding.selector);
         keys[1] = keys[0];
@@ -142,14 +180,12 @@ contract RegistryCopyTest {
         _assertRefused(11, keys, stakes, RegistryCopy.InvalidEncoding.selector);
     }
 
-    function test_aWithdrawnSnapshotCountsNoMoreAndBlocksNoOther(bool inSameBlock) public {
+    function test_aWithdrawnSnapshotCountsNoMoreAndBlocksNoOther() public {
         _change(10, 3, 0);
-        if (inSameBlock) vm.roll(10);
         (uint256[2][] memory keys, uint96[] memory stakes) = _state();
         vm.prank(OWNER);
-        copy.post(9000, keys, stakes);
-        _assertRefused(20, keys, stakes, TableHistory.TableSuperseded.selector);
-        vm.roll(15);
+        copy.post(9000, new uint256[2][](0), new uint96[](0), UNTIL, UNTIL);
+        _assertRefused(20, keys, stakes, RegistryCopy.NotNewestSnapshot.selector);
         vm.expectPartialRevert(Owned.NotOwner.selector);
         copy.withdraw(9000);
         vm.prank(OWNER);
@@ -157,36 +193,99 @@ contract RegistryCopyTest {
         copy.withdraw(10);
         vm.prank(OWNER);
         copy.withdraw(9000);
-        vm.assertTrue(copy.snapshotAt(9000) == 10 && copy.notedTableAt(15) == 10);
+        vm.assertEq(_signed(9000, _proof(3, 3)), stakes[0] + stakes[1]);
         _assertRefused(9000, keys, stakes, RegistryCopy.NumberWithdrawn.selector);
+        _change(20, 7, 0);
+        vm.assertTrue(_agree(20, _proof(3, 3)));
+    }
 
-        bytes memory proof = _proof(3, 3);
-        vm.expectPartialRevert(Membership.EmptyQuorum.selector);
-        copy.checkCertificate(DIGEST, hex"00", 14, abi.encodePacked(uint32(9000), proof));
-        _change(20, 3, 0);
-        vm.assertTrue(_agree(20, proof));
-        copy.checkCertificate(DIGEST, hex"00", 14, abi.encodePacked(uint32(10), proof));
-        vm.expectPartialRevert(TableHistory.TableSuperseded.selector);
-        copy.checkCertificate(DIGEST, hex"00", 20, abi.encodePacked(uint32(10), proof));
+    function test_aMirrorRefusesAMinorityThatLaterGainsTheThreshold() public {
+        _setStakes(10, [uint96(25), 25, 25, 25]);
+        CountingMirror mirror = _newMirror();
+        (AvsMirror.Answer[] memory answers, bytes32 digest) = _ask();
+        _setStakes(5000, [uint96(35), 35, 15, 15]);
+        bytes memory proof = _proofOf(digest, 3, 3);
+        vm.expectRevert(abi.encodeWithSelector(AvsMirror.ThresholdNotMet.selector, 50, 100));
+        mirror.deliver(answers, 5000, new bytes32[](0), proof);
+        mirror.deliver(answers, 5000, new bytes32[](0), _proofOf(digest, 7, 7));
+        vm.assertEq(mirror.runs(0), 1);
+    }
+
+    function test_aNewMirrorRefusesAYearOldAnswer() public {
+        _setStakes(10, [uint96(25), 25, 25, 25]);
+        (AvsMirror.Answer[] memory answers, bytes32 digest) = _ask();
+        bytes memory proof = _proofOf(digest, 7, 7);
+        vm.warp(365 days);
+        _post(2_600_000, 366 days, UNTIL);
+        CountingMirror mirror = _newMirror();
+        vm.expectPartialRevert(AvsMirror.BeforeFirstIndex.selector);
+        mirror.deliver(answers, 0, new bytes32[](0), proof);
+        answers[0].question.index = 1;
+        vm.expectPartialRevert(AvsMirror.AnswersExpired.selector);
+        mirror.deliver(answers, 0, new bytes32[](0), proof);
+        // Former operators can sign any index and deadline, but their snapshot has expired.
+        answers[0].question.deadline = 366 days;
+        proof = _proofOf(withBlockHash(avs.digest(answers[0].question, "yes"), 0), 7, 7);
+        vm.expectPartialRevert(RegistryCopy.StakeExpired.selector);
+        mirror.deliver(answers, 0, new bytes32[](0), proof);
+    }
+
+    function _newMirror() private returns (CountingMirror) {
+        return new CountingMirror(copy, AvsMirror.Home(block.chainid, address(avs), 0, hex"00", 67, avs.count(), 0));
+    }
+
+    function _ask() private returns (AvsMirror.Answer[] memory answers, bytes32 digest) {
+        vm.recordLogs();
+        avs.ask(address(0), 0);
+        answers = new AvsMirror.Answer[](1);
+        answers[0] = AvsMirror.Answer(abi.decode(vm.getRecordedLogs()[0].data, (AvsBase.Question)), "yes");
+        digest = withBlockHash(avs.digest(answers[0].question, "yes"), 0);
+    }
+
+    function _signed(uint32 homeBlock, bytes memory proof) private view returns (uint96) {
+        (uint96[] memory signed,) = copy.checkHomeCertificate(DIGEST, hex"00", homeBlock, proof);
+        return signed[0];
+    }
+
+    function _expectRefusal(bytes4 reason, uint32 homeBlock, bytes memory proof) private {
+        vm.expectPartialRevert(reason);
+        copy.checkHomeCertificate(DIGEST, hex"00", homeBlock, proof);
     }
 
     function _assertRefused(uint32 homeBlock, uint256[2][] memory keys, uint96[] memory stakes, bytes4 reason) private {
         vm.prank(OWNER);
         vm.expectPartialRevert(reason);
-        copy.post(homeBlock, keys, stakes);
+        copy.post(homeBlock, keys, stakes, UNTIL, UNTIL);
     }
 
     function _change(uint32 homeBlock, uint256 members, bytes32 seed) private {
         vm.roll(homeBlock);
-        uint96[] memory stake = new uint96[](1);
         for (uint160 i = 0; i < OPERATORS; i++) {
-            stake[0] = (members >> i) & 1 == 0 ? 0 : uint96(bytes12(keccak256(abi.encode(seed, i)))) / 8 + 1;
-            registry.setStakes(address(0x100 + i), new uint8[](1), stake);
+            _setStake(i, (members >> i) & 1 == 0 ? 0 : uint96(bytes12(keccak256(abi.encode(seed, i)))) / 8 + 1);
         }
+        _post(homeBlock, UNTIL, UNTIL);
+        vm.roll(homeBlock + 1);
+    }
+
+    function _setStakes(uint32 homeBlock, uint96[4] memory stakes) private {
+        vm.roll(homeBlock);
+        for (uint160 i = 0; i < stakes.length; i++) {
+            _setStake(i, stakes[i]);
+        }
+        _post(homeBlock, UNTIL, UNTIL);
+        vm.roll(homeBlock + 1);
+    }
+
+    function _setStake(uint160 operator, uint96 amount) private {
+        uint96[] memory stake = new uint96[](1);
+        stake[0] = amount;
+        registry.setStakes(address(0x100 + operator), new uint8[](1), stake);
+    }
+
+    function _post(uint32 homeBlock, uint40 validUntil, uint40 previousUntil) private {
         (uint256[2][] memory keys, uint96[] memory stakes) = _state();
         vm.prank(OWNER);
-        copy.post(homeBlock, keys, stakes);
-        vm.roll(homeBlock + 1);
+        copy.post(homeBlock, keys, stakes, validUntil, previousUntil);
     }
 
     function _state() private view returns (uint256[2][] memory keys, uint96[] memory stakes) {
@@ -203,14 +302,17 @@ contract RegistryCopyTest {
     function _agree(uint32 homeBlock, bytes memory proof) private returns (bool) {
         (bool atHome, bytes memory expected) =
             address(registry).call(abi.encodeCall(registry.checkCertificate, (DIGEST, hex"00", homeBlock, proof)));
-        proof = abi.encodePacked(copy.snapshotAt(homeBlock), proof);
         (bool atCopy, bytes memory reply) =
-            address(copy).call(abi.encodeCall(copy.checkCertificate, (DIGEST, hex"00", homeBlock, proof)));
+            address(copy).call(abi.encodeCall(copy.checkHomeCertificate, (DIGEST, hex"00", homeBlock, proof)));
         vm.assertTrue(atHome == atCopy && keccak256(expected) == keccak256(reply));
         return atCopy;
     }
 
     function _proof(uint256 claimed, uint256 signers) private view returns (bytes memory) {
+        return _proofOf(DIGEST, claimed, signers);
+    }
+
+    function _proofOf(bytes32 digest, uint256 claimed, uint256 signers) private view returns (bytes memory) {
         BN254.G1Point[] memory sorted = new BN254.G1Point[](OPERATORS);
         uint256 count = 0;
         for (uint256 i = 0; i < OPERATORS; i++) {
@@ -227,7 +329,7 @@ contract RegistryCopyTest {
         }
         BN254.G2Point memory apk;
         if (signers != 0) apk = G2.key(signers);
-        return abi.encode(OperatorRegistry.SignatureParams(sorted, apk, _sign(DIGEST, signers)));
+        return abi.encode(OperatorRegistry.SignatureParams(sorted, apk, _sign(digest, signers)));
     }
 
     function _sign(bytes32 digest, uint256 secret) private view returns (BN254.G1Point memory) {
