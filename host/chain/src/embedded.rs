@@ -81,6 +81,12 @@ impl EmbeddedChain {
         self.run(move |blockchain| blockchain.copy_contract(from, to)).await
     }
 
+    /// Executes a rollup's deposit: a call without signature and fee, with the request's gas. Returns whether it succeeded.
+    #[eigenshift_env::boxed]
+    pub async fn deposit(&self, from: Address, request: TransactionRequest) -> Result<bool, Error> {
+        self.run(move |blockchain| blockchain.deposit(from, &request)).await
+    }
+
     /// Mines a block in which a funded account gets another nonce, which decides the address of its next contract.
     #[eigenshift_env::boxed]
     pub async fn set_nonce(&self, account: Address, nonce: u64) -> Result<Header, Error> {

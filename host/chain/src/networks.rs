@@ -11,7 +11,10 @@ pub enum Registries {
     /// EigenLayer's core contracts and its certificate verifiers are there.
     All,
     CoreOnly,
+    /// An OP-stack chain of Ethereum or Sepolia, which also has the verifiers.
     VerifiersOnly,
+    /// One without them.
+    Bridged,
     /// Only `operator-registry`.
     Own,
     /// Contracts see another chain's block numbers.
@@ -63,7 +66,12 @@ pub const NETWORKS: [Network; 7] = [
         block_ms: Some(200),
         ..OP_STACK
     },
-    Network { name: "OP Mainnet, OP Sepolia", chain_ids: &[10, 11_155_420], ..OP_STACK },
+    Network {
+        name: "OP Mainnet, OP Sepolia",
+        chain_ids: &[10, 11_155_420],
+        registries: Registries::Bridged,
+        ..OP_STACK
+    },
     // Its pools demand a tip of 25 gwei, and its endpoints refuse a transaction that may cost more than one coin.
     Network {
         name: "Polygon, Amoy",

@@ -142,7 +142,7 @@ fn write_registry<S: Serializer>(registry: &Registry, serializer: S) -> Result<S
     let flat = ResultRegistry {
         kind: registry.kind(),
         address: registry.address(),
-        verifier: registry.tables().map(|set| set.verifier),
+        verifier: registry.verifier(),
         avs: set.map(|set| set.avs),
         id: set.map(|set| set.id),
         block: if let Registry::EcdsaStakeRegistry(stakes) = registry { Some(stakes.block) } else { None },
@@ -158,9 +158,9 @@ fn read_registry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Registry,
         RegistryKind::Middleware => Some(Registry::Middleware { address }),
         RegistryKind::OperatorSet => tables().map(Registry::OperatorSet),
         RegistryKind::EcdsaOperatorSet => tables().map(Registry::EcdsaOperatorSet),
-        RegistryKind::StakeRegistry => avs
-            .zip(id)
-            .map(|(avs, id)| Registry::StakeRegistry(eigenshift_types::StakeSet { registry: address, avs, id })),
+        RegistryKind::StakeRegistry => avs.zip(id).map(|(avs, id)| {
+            Registry::StakeRegistry(eigenshift_types::StakeSet { registry: address, follower: verifier, avs, id })
+        }),
         RegistryKind::EcdsaStakeRegistry => {
             block.map(|block| Registry::EcdsaStakeRegistry(StakeRegistry { address, block }))
         }

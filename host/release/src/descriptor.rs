@@ -51,7 +51,7 @@ pub struct Descriptor {
     pub registry_kind: RegistryKind,
     /// The block in which an ECDSA stake registry was deployed.
     pub registry_block: Option<u64>,
-    /// The certificate verifier of an operator set.
+    /// The certificate verifier of an operator set with tables, or the follower of a stake registry on another chain.
     #[serde(default, with = "text")]
     pub verifier: Option<Address>,
     /// Number of the operator set within the AVS.
@@ -225,7 +225,7 @@ impl Descriptor {
             (self.service_manager.is_zero(), "service-manager", ZERO_ADDRESS),
             (self.registry.is_zero(), "registry", ZERO_ADDRESS),
             (has_tables && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
-            (!has_tables && self.verifier.is_some(), "verifier", NEEDS_SET),
+            (!is_set && self.verifier.is_some(), "verifier", NEEDS_SET),
             (!is_set && self.operator_set != 0, "operator-set", NEEDS_SET),
             (!is_set && self.rewards_coordinator.is_some(), "rewards-coordinator", NEEDS_SET),
             (self.rewards_coordinator == Some(Address::ZERO), "rewards-coordinator", ZERO_ADDRESS),

@@ -39,6 +39,8 @@ pub struct Authority {
     pub root_signers: Option<RootSigners>,
     /// For a `StakeRegistry`: whether the contract is this release's. `admins` can then only admit and eject.
     pub is_ownerless: Option<bool>,
+    /// Its `FollowerRegistry` on the AVS's chain.
+    pub follower: Option<Address>,
 }
 
 /// The operator set that signs EigenLayer's global table root.
@@ -55,16 +57,20 @@ impl Authority {
     #[eigenshift_env::boxed]
     pub async fn read(chain: &dyn Chain, source: &dyn Chain, registry: Registry) -> Result<Self, Error> {
         if let Registry::StakeRegistry(set) = registry {
-            let state = State::read(source, set.registry).await?;
+            let state = State::of(source, chain, set).await?;
             let terms = &state.terms;
-            let is_genuine = terms.are_genuine(set, source.chain_id());
             let permission =
                 Permission { target: terms.allocationManager, selector: setAVSRegistrarCall::SELECTOR.into() };
             let mut admins = BTreeSet::new();
             if let Some(controller) = Controller::find(source, registry, state.head.block.hash).await? {
                 admins.extend(controller.holders(set.avs, permission).await?);
             }
-            return Ok(Self { admins, is_ownerless: Some(is_genuine), ..Self::default() });
+            return Ok(Self {
+                admins,
+                is_ownerless: Some(state.is_genuine(set)),
+                follower: set.follower,
+                ..Self::default()
+            });
         }
         let Some(set) = registry.tables() else {
             let owner = probe(source, registry.address(), ownerCall {}).await?;
@@ -80,7 +86,7 @@ impl Authority {
         }
         let call = getOperatorTableCalculatorCall { set: OperatorSet { avs: set.avs, id: set.id } };
         let calculator = probe(source, set.registry, call).await?;
-        Ok(Self { admins, calculator, root_signers: root_signers(chain, set).await?, is_ownerless: None })
+        Ok(Self { admins, calculator, root_signers: root_signers(chain, set).await?, ..Self::default() })
     }
 
     /// Returns one line for each party.
@@ -92,6 +98,9 @@ impl Authority {
             let mut lines = vec![format!(
                 "{admins} cannot assign stake, but can eject all others, and then answer with only the minimum stake"
             )];
+            if self.follower.is_some() {
+                lines.push("the stake arrives through the rollup's bridge, so those who can upgrade the rollup can answer without stake".to_owned());
+            }
             if !is_genuine {
                 lines.push("the registry is not this release's `StakeRegistry` for this set on EigenLayer's own core: it may let somebody answer without stake".to_owned());
             }

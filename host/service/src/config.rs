@@ -220,8 +220,8 @@ pub struct AvsConfig {
     /// Default: none.
     /// Example: `registry-block = 21000000`
     pub registry_block: Option<u64>,
-    /// Address of EigenLayer's `BN254CertificateVerifier` or `ECDSACertificateVerifier` on the AVS's chain. Required for the kinds with operator tables,
-    /// and not allowed otherwise.
+    /// Address of EigenLayer's `BN254CertificateVerifier` or `ECDSACertificateVerifier` on the AVS's chain, which the kinds with
+    /// operator tables require. For a `stake-registry` on another chain than the AVS's, the address of its `FollowerRegistry`.
     /// Default: none.
     /// Example: `verifier = "0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"`
     #[serde(default, with = "text")]

@@ -114,6 +114,22 @@ impl Registry {
         }
     }
 
+    /// Returns the contract on the AVS's chain that verifies certificates, if that is not [`Self::address`].
+    #[must_use]
+    pub const fn verifier(&self) -> Option<Address> {
+        match self {
+            Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => Some(set.verifier),
+            Self::StakeRegistry(set) => set.follower,
+            Self::OperatorRegistry(_) | Self::Middleware { .. } | Self::EcdsaStakeRegistry(_) => None,
+        }
+    }
+
+    /// Returns the contract on the AVS's chain that has the keys and stakes which count.
+    #[must_use]
+    pub fn checker(&self) -> Address {
+        self.verifier().unwrap_or(self.address())
+    }
+
     /// Whether the registry's operators can have admins and appointees in EigenLayer's `PermissionController`.
     #[must_use]
     pub const fn has_permission_controller(&self) -> bool {
@@ -134,7 +150,7 @@ impl Registry {
 
     /// Returns the operator set, with or without tables.
     #[must_use]
-    pub const fn operator_set(&self) -> Option<TableRegistry> {
+    pub fn operator_set(&self) -> Option<TableRegistry> {
         match self {
             Self::StakeRegistry(set) => Some(set.contracts()),
             _ => self.tables(),
@@ -145,7 +161,11 @@ impl Registry {
 /// An operator set of EigenLayer, and the `StakeRegistry` that reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StakeSet {
+    /// On the chain where operators register.
     pub registry: Address,
+    /// The `FollowerRegistry` on the AVS's chain, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follower: Option<Address>,
     /// The account or contract that EigenLayer knows as the AVS.
     pub avs: Address,
     /// Number of the operator set within the AVS.
@@ -153,10 +173,11 @@ pub struct StakeSet {
 }
 
 impl StakeSet {
-    /// The `StakeRegistry` has both roles: it names EigenLayer's core contracts, and verifies certificates.
+    /// The `StakeRegistry` names EigenLayer's core contracts. Without a follower, it also verifies certificates.
     #[must_use]
-    pub const fn contracts(self) -> TableRegistry {
-        TableRegistry { registry: self.registry, verifier: self.registry, avs: self.avs, id: self.id }
+    pub fn contracts(self) -> TableRegistry {
+        let verifier = self.follower.unwrap_or(self.registry);
+        TableRegistry { registry: self.registry, verifier, avs: self.avs, id: self.id }
     }
 }
 

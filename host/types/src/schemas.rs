@@ -39,4 +39,5 @@ pub enum EigenLayerRegistry {
     OperatorSet { registry: Address, verifier: Address, avs: Address, id: u32 },
     EcdsaOperatorSet { registry: Address, verifier: Address, avs: Address, id: u32 },
     EcdsaStakeRegistry { address: Address, block: u64 },
+    StakeRegistry { registry: Address, follower: Option<Address>, avs: Address, id: u32 },
 }

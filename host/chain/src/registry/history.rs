@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::sol;
 use eigenshift_bls::Curve;
-use eigenshift_types::{BlockRef, OperatorSet, Registry, StakeRegistry, StakeSet, TableRegistry};
+use eigenshift_types::{BlockRef, OperatorSet, Registry, StakeRegistry, TableRegistry};
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
 
@@ -185,8 +185,8 @@ impl History {
     ) -> Result<Answer, Error> {
         let past = Past::of(chain, at).await?;
         let bytes = match registry {
-            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }) => {
-                self.past_state(chain, address, curve, quorums, past).await?
+            Registry::OperatorRegistry(_) | Registry::StakeRegistry(_) => {
+                self.past_state(chain, registry.checker(), curve, quorums, past).await?
             }
             Registry::Middleware { address } => {
                 let keys = read(chain, address, &abi::blsApkRegistryCall {}, past.head.hash).await?;

@@ -3,8 +3,8 @@
 //! An AVS registers its operators with EigenLayer's middleware, or with this project's registry. The latter has one contract for each
 //! curve: `OperatorRegistry` (BN254) and `OperatorRegistry12381` (BLS12-381).
 //!
-//! An AVS can also use an EigenLayer operator set without the middleware: see [`members`], and [`snapshots`] or [`table`]. Its keys may be
-//! ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
+//! An AVS can also use an EigenLayer operator set without the middleware: see [`members`], and [`snapshots`] with [`follower`],
+//! or [`table`]. Its keys may be ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
 //!
 //! [`verify`] checks an encoded proof against a registry of any kind. [`history`] reads the operators of blocks whose
 //! state is pruned. [`permissions`] reads who acts for an operator, and [`slashing`] who can slash it.
@@ -15,6 +15,7 @@ mod changes;
 mod ecdsa;
 pub mod ecdsa_table;
 pub mod enrol;
+pub mod follower;
 pub mod history;
 pub mod members;
 mod middleware;
@@ -156,14 +157,14 @@ pub async fn answer(
     }
     let numbers = quorums.to_vec();
     let bytes = match (registry, curve) {
-        (
-            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
-            Curve::Bn254,
-        ) => call_registry(chain, address, &bn254::abi::operatorStateCall { quorums: numbers }, at.hash).await?,
-        (
-            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
-            Curve::Bls12381,
-        ) => call_registry(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?,
+        (Registry::OperatorRegistry(_) | Registry::StakeRegistry(_), Curve::Bn254) => {
+            call_registry(chain, registry.checker(), &bn254::abi::operatorStateCall { quorums: numbers }, at.hash)
+                .await?
+        }
+        (Registry::OperatorRegistry(_) | Registry::StakeRegistry(_), Curve::Bls12381) => {
+            call_registry(chain, registry.checker(), &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash)
+                .await?
+        }
         (Registry::Middleware { address }, _) => middleware::read_state(chain, address, numbers, at).await?,
         (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
             return Err(needs_table());
@@ -182,14 +183,13 @@ impl Answer {
     pub fn operators(&self, at: BlockRef) -> Result<OperatorSet, Error> {
         let Self { registry, curve, quorums, bytes } = self;
         match (registry, curve) {
-            (
-                Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
-                Curve::Bn254,
-            ) => bn254::state(decode::<bn254::abi::operatorStateCall>(*address, bytes)?).into_set(quorums, at),
-            (
-                Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }),
-                Curve::Bls12381,
-            ) => bls12381::state(decode::<bls12381::abi::operatorStateCall>(*address, bytes)?)?.into_set(quorums, at),
+            (Registry::OperatorRegistry(_) | Registry::StakeRegistry(_), Curve::Bn254) => {
+                bn254::state(decode::<bn254::abi::operatorStateCall>(registry.checker(), bytes)?).into_set(quorums, at)
+            }
+            (Registry::OperatorRegistry(_) | Registry::StakeRegistry(_), Curve::Bls12381) => {
+                bls12381::state(decode::<bls12381::abi::operatorStateCall>(registry.checker(), bytes)?)?
+                    .into_set(quorums, at)
+            }
             (Registry::Middleware { .. }, _) => middleware::operators(bytes, quorums, at),
             (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
                 Err(needs_table())

@@ -8,6 +8,7 @@ use eigenshift_types::{Amount, StakeSet, duration};
 use serde::Serialize;
 
 pub use self::abi::Terms;
+use super::follower::Follower;
 use super::{decode, read};
 use crate::deploy::{FACTORY, init_code};
 use crate::{Chain, Error, GasPrice, Header, TransactionRequest};
@@ -42,6 +43,9 @@ pub mod abi {
             uint96 dailyRefunds;
         }
 
+        #[derive(Debug, Copy)]
+        struct Span { uint32 number; uint32 fromBlock; uint32 untilBlock; uint64 validUntil; }
+
         error NothingToMaintain();
 
         function terms() returns (Terms);
@@ -50,6 +54,7 @@ pub mod abi {
         function state() returns (uint32 sequence, uint64 expiry, uint96 total, uint256 balance);
         function roster() returns (address[] members, address[] unenrolled);
         function standing(address operator) returns (uint96 slashable, uint96 counted, uint40 warmAt);
+        function spanAt(uint32 blockNumber) returns (Span);
         function enrol(address[] operators);
         function refresh();
         function maintain(uint32 seen, address[] operators) returns (uint64 gasUsed, uint256 allowance);
@@ -98,6 +103,7 @@ impl Terms {
 #[derive(Clone, Debug, Serialize)]
 pub struct State {
     pub registry: Address,
+    pub chain_id: u64,
     #[serde(skip)]
     pub terms: Terms,
     #[serde(skip)]
@@ -110,6 +116,18 @@ pub struct State {
     pub total: U256,
     /// For refunds, in wei.
     pub balance: U256,
+    /// Only from [`State::of`], for an AVS on another chain.
+    pub follower: Option<Follower>,
+}
+
+/// The ether from which one contract refunds its upkeep. Amounts are in wei.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Funds {
+    pub chain_id: u64,
+    pub contract: Address,
+    pub balance: U256,
+    /// The most that it refunds on one day.
+    pub daily: U256,
 }
 
 /// What stops a registry's answers, now or soon.
@@ -120,21 +138,28 @@ pub enum Problem {
          and allocate stake, which counts after a refresh and a warm-up of {}", duration::text(u64::from(*.warm_up) * 1000)
     )]
     BelowMinimum { min: U256, warm_up: u32 },
+    #[error(
+        "the follower on chain {chain_id} has adopted no stake yet, so no question can be asked: a running node has it do so within \
+         minutes, and so does `eigenshift registry refresh`"
+    )]
+    NotAdopted { chain_id: u64 },
     #[error("the stake registry has expired, so no question can be asked: run `eigenshift registry refresh`")]
     Expired,
     #[error(
         "the stake registry expires in {hours} hours, and no node has renewed it: run `eigenshift registry refresh`"
     )]
     ExpiresSoon { hours: u64 },
-    #[error("the stake registry has only {balance} left to refund its refreshes: send ether to {registry}")]
-    LowBalance { registry: Address, balance: Amount },
+    #[error(
+        "the stake registry has only {balance} left to refund its refreshes: send ether to {contract} on chain {chain_id}"
+    )]
+    LowBalance { chain_id: u64, contract: Address, balance: Amount },
 }
 
 impl Problem {
     /// Whether the contract refuses questions now.
     #[must_use]
     pub const fn stops_questions(&self) -> bool {
-        matches!(self, Self::BelowMinimum { .. } | Self::Expired)
+        matches!(self, Self::BelowMinimum { .. } | Self::NotAdopted { .. } | Self::Expired)
     }
 }
 
@@ -149,11 +174,12 @@ pub struct Standing {
     pub warm_at: Option<u64>,
 }
 
-/// A transaction that the registry needs.
+/// A transaction that the registry or its follower needs.
 #[derive(Clone, Debug)]
 pub struct Job {
     /// An imperative phrase.
     pub what: &'static str,
+    pub chain_id: u64,
     pub request: TransactionRequest,
     pub gas: u64,
     /// The most that is refunded, in wei.
@@ -161,6 +187,22 @@ pub struct Job {
 }
 
 impl Job {
+    /// Simulates a function that returns its gas and its allowance. `None` if it reverts with `NothingToMaintain`.
+    pub(super) async fn simulate(
+        chain: &dyn Chain,
+        at: B256,
+        what: &'static str,
+        contract: Address,
+        data: Vec<u8>,
+    ) -> Result<Option<Self>, Error> {
+        let request = TransactionRequest::call(contract, data);
+        let reply = match chain.call(contract, request.data.clone(), at).await {
+            Err(Error::Reverted(reason)) if reason[..] == abi::NothingToMaintain::SELECTOR => return Ok(None),
+            reply => decode::<abi::maintainCall>(contract, &reply?)?,
+        };
+        Ok(Some(Self { what, chain_id: chain.chain_id(), request, gas: reply.gasUsed, allowance: reply.allowance }))
+    }
+
     /// What it costs if it is mined in the next block, whose base fee may be an eighth higher.
     #[must_use]
     pub fn cost(&self, price: GasPrice) -> U256 {
@@ -182,28 +224,75 @@ impl State {
         let terms = read(chain, registry, &abi::termsCall {}, head.block.hash).await?;
         let abi::stateReturn { sequence, expiry, total, balance } =
             read(chain, registry, &abi::stateCall {}, head.block.hash).await?;
-        Ok(Self { registry, terms, head, sequence, expiry, total: U256::from(total), balance })
+        let total = U256::from(total);
+        Ok(Self { registry, chain_id: chain.chain_id(), terms, head, sequence, expiry, total, balance, follower: None })
+    }
+
+    /// Reads an AVS's registry on the chain `source`, and its follower on `chain` if it has one.
+    #[eigenshift_env::boxed]
+    pub async fn of(source: &dyn Chain, chain: &dyn Chain, set: StakeSet) -> Result<Self, Error> {
+        let mut state = Self::read(source, set.registry).await?;
+        if let Some(address) = set.follower {
+            state.follower = Some(Follower::read(source, chain, address).await?);
+        }
+        Ok(state)
+    }
+
+    /// Like [`Terms::are_genuine`], and for the follower too.
+    #[must_use]
+    pub fn is_genuine(&self, set: StakeSet) -> bool {
+        let follows = |follower: &Follower| {
+            let terms = &follower.terms;
+            (terms.registry, terms.grace) == (self.registry, self.terms.grace)
+                && terms.contracts().is_ok_and(|[_, (address, _)]| address == follower.address)
+        };
+        self.terms.are_genuine(set, self.chain_id) && self.follower.as_ref().is_none_or(follows)
+    }
+
+    /// The last time for a new question on the AVS's chain.
+    #[must_use]
+    pub fn avs_expiry(&self) -> u64 {
+        self.follower.as_ref().map_or(self.expiry, |follower| follower.expiry)
+    }
+
+    /// The stake that counts on the AVS's chain.
+    #[must_use]
+    pub fn avs_total(&self) -> U256 {
+        self.follower.as_ref().map_or(self.total, |follower| follower.total)
+    }
+
+    /// By the later of the two chains' clocks, because that of a stopped sequencer catches up.
+    #[must_use]
+    pub fn seconds_left(&self) -> u64 {
+        let times = self.follower.iter().map(|follower| follower.head.timestamp);
+        self.avs_expiry().saturating_sub(times.fold(self.head.timestamp, u64::max))
     }
 
     #[must_use]
-    pub const fn seconds_left(&self) -> u64 {
-        self.expiry.saturating_sub(self.head.timestamp)
+    pub fn funds(&self) -> Vec<Funds> {
+        let daily = U256::from(self.terms.dailyRefunds);
+        let own = Funds { chain_id: self.chain_id, contract: self.registry, balance: self.balance, daily };
+        [own].into_iter().chain(self.follower.iter().flat_map(|follower| follower.funds)).collect()
     }
 
     /// Returns the problems, the worst first.
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
-        let Self { registry, terms, balance, .. } = self;
-        let stake = match self.seconds_left() {
+        let terms = &self.terms;
+        let stake = match (self.seconds_left(), &self.follower) {
             _ if self.total.is_zero() => {
                 Some(Problem::BelowMinimum { min: U256::from(terms.minTotalStake), warm_up: terms.warmUp })
             }
-            0 => Some(Problem::Expired),
-            seconds => (seconds < WARNING_SECONDS).then_some(Problem::ExpiresSoon { hours: seconds / 3600 }),
+            (_, Some(follower)) if follower.total.is_zero() => {
+                Some(Problem::NotAdopted { chain_id: follower.chain_id })
+            }
+            (0, _) => Some(Problem::Expired),
+            (seconds, _) => (seconds < WARNING_SECONDS).then_some(Problem::ExpiresSoon { hours: seconds / 3600 }),
         };
-        let is_low = *balance < U256::from(terms.dailyRefunds);
-        let funds = is_low.then_some(Problem::LowBalance { registry: *registry, balance: Amount(*balance) });
-        stake.into_iter().chain(funds).collect()
+        let low = |Funds { chain_id, contract, balance, daily }| {
+            (balance < daily).then_some(Problem::LowBalance { chain_id, contract, balance: Amount(balance) })
+        };
+        stake.into_iter().chain(self.funds().into_iter().filter_map(low)).collect()
     }
 
     #[eigenshift_env::boxed]
@@ -224,15 +313,10 @@ impl State {
     #[eigenshift_env::boxed]
     pub async fn job(&self, chain: &dyn Chain, unenrolled: &[Address]) -> Result<Option<Job>, Error> {
         let operators = unenrolled.iter().copied().take(MAX_ENROLMENTS).collect();
-        let request =
-            TransactionRequest::call(self.registry, abi::maintainCall { seen: self.sequence, operators }.abi_encode());
-        let reply = match chain.call(self.registry, request.data.clone(), self.head.block.hash).await {
-            Err(Error::Reverted(reason)) if reason[..] == abi::NothingToMaintain::SELECTOR => return Ok(None),
-            reply => decode::<abi::maintainCall>(self.registry, &reply?)?,
-        };
+        let data = abi::maintainCall { seen: self.sequence, operators }.abi_encode();
         let what =
             if unenrolled.is_empty() { "refresh the stake registry" } else { "enrol members in the stake registry" };
-        Ok(Some(Job { what, request, gas: reply.gasUsed, allowance: reply.allowance }))
+        Job::simulate(chain, self.head.block.hash, what, self.registry, data).await
     }
 
     /// Returns the first of these that is refunded in full: all enrolments, one, or a refresh without them. Failing that, it is the
@@ -275,7 +359,7 @@ mod tests {
                 dailyRefunds: Default::default(),
             };
             let registry = FACTORY.create2_from_code(B256::ZERO.0, terms.creation().unwrap());
-            let mut set = StakeSet { registry, avs: terms.avs, id: 0 };
+            let mut set = StakeSet { registry, follower: None, avs: terms.avs, id: 0 };
             change(&mut set);
             terms.are_genuine(set, 1)
         };
@@ -289,6 +373,7 @@ mod tests {
     fn a_job_loses_what_exceeds_the_allowance_or_the_refunded_tip() {
         let job = |allowance: u128| Job {
             what: "",
+            chain_id: 1,
             request: TransactionRequest::default(),
             gas: 10,
             allowance: U256::from(allowance),

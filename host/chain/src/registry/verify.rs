@@ -11,7 +11,7 @@ use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_aggregation::{CertificateError, Operators, QuorumStake, check_certificate, contract_parts};
 use eigenshift_bls::Curve;
 use eigenshift_types::{
-    Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain, Stake, StakeSet, TableRegistry,
+    Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain, Stake, TableRegistry,
 };
 
 use super::{MAX_OPERATORS, ProofForm, decode, operators, read};
@@ -97,8 +97,8 @@ impl Proof<'_> {
         }
         let head = chain.head().await?.block;
         let stakes = match self.registry {
-            Registry::OperatorRegistry(address) | Registry::StakeRegistry(StakeSet { registry: address, .. }) => {
-                self.in_own_registry(chain, address, head).await?
+            Registry::OperatorRegistry(_) | Registry::StakeRegistry(_) => {
+                self.in_own_registry(chain, self.registry.checker(), head).await?
             }
             Registry::Middleware { .. } => self.in_middleware(chain).await?,
             Registry::OperatorSet(set) => self.in_table(chain, set, VERIFY_BN254, head).await?,

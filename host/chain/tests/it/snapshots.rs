@@ -50,7 +50,7 @@ async fn a_member_without_a_key_cannot_sign_and_pruned_state_gives_the_same_oper
     let creation = TransactionRequest { data: terms.creation().unwrap().into(), ..TransactionRequest::default() };
     let deployed = owner.run(&creation).await.unwrap();
     let address = deployed.contract.unwrap();
-    let stakes = Registry::StakeRegistry(StakeSet { registry: address, avs: set.avs, id: 0 });
+    let stakes = Registry::StakeRegistry(StakeSet { registry: address, follower: None, avs: set.avs, id: 0 });
     let by = |number: usize| Setup { wallet: &wallets[number], ..world.setup() };
     let contracts = async || OperatorSetContracts::find(world.chain(), set, world.head().await.hash).await.unwrap();
 

@@ -112,7 +112,7 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         registry: settings.registry.address(),
         registry_kind: settings.registry.kind(),
         registry_block,
-        verifier: settings.registry.tables().map(|set| set.verifier),
+        verifier: settings.registry.verifier(),
         operator_set: set.map_or(0, |set| set.id),
         eigenlayer_avs: set
             .map(|set| set.avs)

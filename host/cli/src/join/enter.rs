@@ -133,7 +133,8 @@ impl Joining<'_> {
         if let Some(account) = block_in_place(|| keys::open_upkeep(self.avs))? {
             let account = account.address();
             println!(
-                "upkeep {account}\nThis account refreshes the stake registry. It is refunded, but needs ether to start with."
+                "upkeep {account}\nThis account refreshes the stake registry. It is refunded, but needs ether to start with{}.",
+                if self.avs.source_rpc.is_some() { ", on both chains" } else { "" }
             );
         }
         let contracts = operator.contracts();

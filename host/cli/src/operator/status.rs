@@ -47,7 +47,7 @@ async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<()
     }
     say(&format!("member of operator set {}  {}", set.id, yes_no(registration_status.is_member)));
     if operator.avs.registry_kind == RegistryKind::StakeRegistry {
-        let standing = State::read(&operator.chain, set.registry).await?.standing(&operator.chain, account).await?;
+        let standing = State::read(&operator.source, set.registry).await?.standing(&operator.source, account).await?;
         say(&format!("slashable shares  {}\ncounted shares  {}", standing.slashable, standing.counted));
         return Ok(());
     }

@@ -20,7 +20,7 @@ pub(super) struct Terms {
     /// The registry that you trust. Required unless the AVS uses an operator set.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address, requires = "rpc")]
     registry: Option<Address>,
-    /// For an operator set: the certificate verifier that you trust.
+    /// For an operator set: the certificate verifier that you trust. For a stake registry on another chain: its follower.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address, requires = "rpc")]
     verifier: Option<Address>,
     /// For an operator set: the address that EigenLayer knows as the AVS.
@@ -80,7 +80,7 @@ impl Terms {
     pub fn check_contracts(&self, result: &TaskResult) -> Result<(), ResultFileError> {
         let set = result.registry.tables();
         expect("--registry", self.registry, Some(result.registry.address()))?;
-        expect("--verifier", self.verifier, set.map(|set| set.verifier))?;
+        expect("--verifier", self.verifier, result.registry.verifier())?;
         expect("--eigenlayer-avs", self.eigenlayer_avs, set.map(|set| set.avs))?;
         expect("--operator-set", self.operator_set, set.map(|set| set.id))?;
         expect("--service-manager", self.service_manager, Some(result.service))?;
@@ -88,6 +88,7 @@ impl Terms {
         match set {
             Some(_) if !pins_set => Err(ResultFileError::NotPinned("--verifier, --eigenlayer-avs and --operator-set")),
             None if self.registry.is_none() => Err(ResultFileError::NotPinned("--registry")),
+            None if self.verifier != result.registry.verifier() => Err(ResultFileError::NotPinned("--verifier")),
             _ => Ok(()),
         }
     }

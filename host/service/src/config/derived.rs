@@ -177,9 +177,12 @@ impl AvsConfig {
             RegistryKind::Middleware => Registry::Middleware { address },
             RegistryKind::OperatorSet => Registry::OperatorSet(set),
             RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
-            RegistryKind::StakeRegistry => {
-                Registry::StakeRegistry(StakeSet { registry: address, avs: set.avs, id: set.id })
-            }
+            RegistryKind::StakeRegistry => Registry::StakeRegistry(StakeSet {
+                registry: address,
+                follower: self.verifier,
+                avs: set.avs,
+                id: set.id,
+            }),
             RegistryKind::EcdsaStakeRegistry => {
                 Registry::EcdsaStakeRegistry(StakeRegistry { address, block: self.registry_block.unwrap_or_default() })
             }

@@ -451,18 +451,29 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
         found.push("registry-kind: operator-set needs the key verifier".to_owned());
     }
     let operator_set_keys = [
-        ("verifier", !has_tables && avs.verifier.is_some()),
+        ("verifier", lacks_set && avs.verifier.is_some()),
         ("operator-set", lacks_set && avs.operator_set != 0),
         (
             "eigenlayer-avs",
             lacks_set && avs.eigenlayer_avs.is_some() && avs.registry_kind != RegistryKind::EcdsaStakeRegistry,
         ),
         ("rewards-coordinator", lacks_set && avs.rewards_coordinator.is_some()),
-        ("source-rpc", !has_tables && avs.source_rpc.is_some()),
+        ("source-rpc", lacks_set && avs.source_rpc.is_some()),
         ("allocate", lacks_set && avs.allocate.is_some()),
     ];
     for (key, _) in operator_set_keys.iter().filter(|(_, is_misplaced)| *is_misplaced) {
         found.push(format!("{key}: it needs registry-kind = \"operator-set\""));
+    }
+    if avs.registry_kind == RegistryKind::StakeRegistry && avs.verifier.is_some() != avs.source_rpc.is_some() {
+        let why = match avs.verifier {
+            Some(_) => {
+                "verifier: the stake registry is on another chain; add source-rpc, or --source-rpc, with an endpoint of that chain"
+            }
+            None => {
+                "source-rpc: without `verifier`, the stake registry is on the AVS's chain; omit source-rpc, or --source-rpc"
+            }
+        };
+        found.push(why.to_owned());
     }
     if avs.upkeep_key.is_some() && avs.registry_kind != RegistryKind::StakeRegistry {
         found.push("upkeep-key: it needs registry-kind = \"stake-registry\"".to_owned());

@@ -2,7 +2,7 @@
 
 use eigenshift_chain::registry::snapshots::State;
 use eigenshift_chain::{Chain, Error};
-use eigenshift_types::{Address, Amount, RegistryKind, U256};
+use eigenshift_types::{Address, Amount, Registry, U256};
 
 use super::finding::Finding::{self, Passed, Warning};
 use crate::operator::Operator;
@@ -12,11 +12,8 @@ const UPKEEP_GAS: u64 = 1_200_000;
 
 /// `account` is that of `upkeep-key`. Returns no findings for another kind of registry.
 pub(super) async fn check(operator: &Operator, account: Option<Address>) -> Result<Vec<Finding>, Error> {
-    if operator.avs.registry_kind != RegistryKind::StakeRegistry {
-        return Ok(Vec::new());
-    }
-    let chain = &operator.chain;
-    let state = State::read(chain, operator.avs.registry).await?;
+    let Registry::StakeRegistry(set) = operator.avs.registry() else { return Ok(Vec::new()) };
+    let state = State::of(&operator.source, &operator.chain, set).await?;
     let mut findings: Vec<Finding> = state.problems().iter().map(|problem| Warning(problem.to_string())).collect();
     if findings.is_empty() {
         let hours = state.seconds_left() / 3600;
@@ -27,14 +24,14 @@ pub(super) async fn check(operator: &Operator, account: Option<Address>) -> Resu
         findings.push(Warning("this node does not refresh the registry: set `upkeep-key`".to_owned()));
         return Ok(findings);
     };
-    let balance = Amount(chain.balance(account).await?);
-    let needed = Amount(chain.balance_needed(UPKEEP_GAS).await?.max(U256::ONE));
-    findings.push(if balance < needed {
-        Warning(format!(
-            "the upkeep account {account} has {balance}, and a refresh needs about {needed}: send it ether"
-        ))
-    } else {
-        Passed(format!("the upkeep account {account} has {balance}"))
-    });
+    for chain in [&operator.source].into_iter().chain(set.follower.map(|_| &operator.chain)) {
+        let balance = Amount(chain.balance(account).await?);
+        let needed = Amount(chain.balance_needed(UPKEEP_GAS).await?.max(U256::ONE));
+        let text = format!("the upkeep account {account} has {balance} on chain {}", chain.chain_id());
+        findings.push(match balance < needed {
+            true => Warning(format!("{text}, and a refresh needs about {needed}: send it ether")),
+            false => Passed(text),
+        });
+    }
     Ok(findings)
 }

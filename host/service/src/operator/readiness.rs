@@ -147,8 +147,8 @@ impl Operator {
             }
             Registry::StakeRegistry(set) => {
                 let status = self.set_contracts(set.contracts()).await?.core_status(account).await?;
-                let state = State::read(&self.chain, set.registry).await?;
-                let standing = state.standing(&self.chain, account).await?;
+                let state = State::read(&self.source, set.registry).await?;
+                let standing = state.standing(&self.source, account).await?;
                 let text = |seconds: u64| duration::text(seconds.saturating_mul(1000));
                 Ok(match standing.warm_at.map(|time| time.saturating_sub(state.head.timestamp)) {
                     _ if !status.is_member || standing.counted > 0 => None,

@@ -20,7 +20,7 @@ use eigenshift_node::{
 };
 use eigenshift_plugin::egress::{Host, Target};
 use eigenshift_plugin::{Manifest, TenantLimits, TenantOptions};
-use eigenshift_types::{AvsId, RegistryKind, U256};
+use eigenshift_types::{AvsId, Registry, U256};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -224,12 +224,13 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.source_chains = source_chains::connect(avs, &shared.endpoints, &shared.env).await?;
     // Sending fails only while the node shuts down.
     let _ = shared.starts.send(avs.clone());
-    if avs.registry_kind == RegistryKind::StakeRegistry {
+    if let Registry::StakeRegistry(set) = avs.registry() {
         let path = shared.data_dir.join("avs").join(avs.id.as_str()).join("upkeep.json");
         let _ = shared.upkeeps.send(Upkeep {
             avs: avs.id.clone(),
             chain: Arc::clone(&setup.options.chain),
-            registry: avs.registry,
+            source: Arc::clone(setup.options.source.as_ref().unwrap_or(&setup.options.chain)),
+            set,
             operator: setup.options.wallet.address(),
             account: upkeep_account,
             limit: avs.max_upkeep_per_day.map_or(U256::from(DEFAULT_LIMIT_WEI), |limit| limit.0),

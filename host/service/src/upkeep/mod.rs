@@ -1,4 +1,4 @@
-//! Keeps the `StakeRegistry` of each of a node's AVSs fresh, and reports its state.
+//! Keeps the `StakeRegistry` of each of a node's AVSs fresh, with its follower on the AVS's chain, and reports their state.
 //!
 //! The members take turns, and the registry refunds them. This is no part of the engine: it has its own account, so that a refresh never
 //! holds up an answer's nonce or uses its budget. Its failures appear as warnings, and never stop the AVS.
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::development::is_development_chain;
-use eigenshift_chain::registry::snapshots::State;
+use eigenshift_chain::registry::snapshots::{Funds, Job, State};
 use eigenshift_chain::{Chain, Error, GasPrice, Signer};
 use eigenshift_engine::status::UpkeepStatus;
 use eigenshift_env::json_file::{JsonFile, WriteError};
 use eigenshift_node::Node;
-use eigenshift_types::{Address, Amount, AvsId, B256, U256};
+use eigenshift_types::{Address, Amount, AvsId, B256, StakeSet, U256};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -27,7 +27,7 @@ use tracing::Instrument;
 
 use self::next::{Action, View, next, rank};
 
-/// A check takes five calls, of which one reads every member's stake.
+/// A check takes five calls, of which one reads every member's stake. A follower adds nine.
 const CHECK_INTERVAL: Duration = Duration::from_secs(120);
 const DEVELOPMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// 0.02 ether.
@@ -55,6 +55,12 @@ pub enum UpkeepError {
     /// `registry refresh` was given an AVS with another kind of registry.
     #[error("this AVS has no `stake-registry`, so it needs no refresh: check the descriptor")]
     OtherRegistry,
+    /// `registry refresh` was given an AVS whose stake registry is on another chain.
+    #[error("this AVS's stake registry is on another chain: give an endpoint of that chain with --source-rpc")]
+    NoSourceRpc,
+    /// The rollup's sequencer has stopped, or the deposit has failed. After an hour, the command repeats it.
+    #[error("the announcement has not arrived on the AVS's chain: run this command again in an hour")]
+    Bridge,
     /// The endpoint has failed, the upkeep account has no ether, or the transaction has reverted.
     #[error("the stake registry cannot be kept fresh: {0}")]
     Chain(#[from] Error),
@@ -72,6 +78,8 @@ impl UpkeepError {
             Self::NotRefunded(_) => "upkeep-not-refunded",
             Self::Limit(_) => "upkeep-limit",
             Self::OtherRegistry => "upkeep-other-registry",
+            Self::NoSourceRpc => "upkeep-no-source-rpc",
+            Self::Bridge => "upkeep-bridge",
             Self::Chain(_) => "upkeep-chain",
             Self::Disk(_) => "upkeep-disk",
         }
@@ -89,7 +97,9 @@ struct Losses {
 pub(crate) struct Upkeep {
     pub avs: AvsId,
     pub chain: Arc<dyn Chain>,
-    pub registry: Address,
+    /// The chain where operators register.
+    pub source: Arc<dyn Chain>,
+    pub set: StakeSet,
     pub operator: Address,
     /// Without one, the node only watches.
     pub account: Option<Arc<dyn Signer>>,
@@ -97,9 +107,11 @@ pub(crate) struct Upkeep {
     pub losses: JsonFile,
 }
 
-/// What one check leaves for the next.
+/// What one check leaves for the next, about one chain.
 #[derive(Default)]
 struct Progress {
+    /// Whether it is the follower's.
+    is_follower: bool,
     /// The registry's sequence, and the checks that have found a need since it last changed.
     need: (u32, usize),
     /// Whether this node has sent the last transaction. It then goes on, because an enrolment is followed by a refresh.
@@ -111,6 +123,7 @@ struct Progress {
 #[derive(Default)]
 struct Pending {
     nonce: u64,
+    /// Each once: a replacement at the highest bump can equal the previous transaction.
     hashes: Vec<B256>,
     /// Their highest loss, which is recorded.
     loss: U256,
@@ -121,7 +134,8 @@ impl Upkeep {
         let is_development = is_development_chain(self.chain.chain_id());
         let interval = if is_development { DEVELOPMENT_INTERVAL } else { CHECK_INTERVAL };
         let clock = &self.losses.env.clock;
-        let mut progress = Progress::default();
+        let mut sides = vec![Progress::default()];
+        sides.extend(self.set.follower.map(|_| Progress { is_follower: true, ..Progress::default() }));
         let mut status = UpkeepStatus::default();
         loop {
             let Some(handle) = node.running(&self.avs) else {
@@ -131,8 +145,17 @@ impl Upkeep {
             let members: Vec<Address> =
                 handle.status().members.iter().filter(|member| !member.down).map(|member| member.operator).collect();
             let earlier = std::mem::take(&mut status.warnings);
-            let outcome = self.check(&members, &mut status, &mut progress, interval).await;
-            status.warnings.extend(outcome.err().map(|error| error.to_string()));
+            let state = State::of(&*self.source, &*self.chain, self.set).await;
+            match &state {
+                Ok(state) => status = status_of(state),
+                Err(error) => status.warnings.push(UpkeepError::Chain(error.clone()).to_string()),
+            }
+            for progress in &mut sides {
+                let has_turn = std::mem::take(&mut progress.has_turn);
+                let Ok(state) = &state else { continue };
+                let outcome = self.check(state, &members, has_turn, progress, interval).await;
+                status.warnings.extend(outcome.err().map(|error| error.to_string()));
+            }
             // Their amounts change with each check.
             let words = |text: &str| text.replace(|letter: char| !letter.is_ascii_alphabetic(), "");
             for warning in status.warnings.iter().filter(|new| earlier.iter().all(|old| words(old) != words(new))) {
@@ -140,7 +163,7 @@ impl Upkeep {
             }
             handle.set_upkeep(status.clone());
             drop(handle);
-            if !progress.has_turn {
+            if !sides.iter().any(|progress| progress.has_turn) {
                 clock.sleep(interval).await;
             }
         }
@@ -149,29 +172,21 @@ impl Upkeep {
     /// `members` are the operators whose nodes are up.
     async fn check(
         &self,
+        state: &State,
         members: &[Address],
-        status: &mut UpkeepStatus,
+        has_turn: bool,
         progress: &mut Progress,
         interval: Duration,
     ) -> Result<(), UpkeepError> {
-        let has_turn = std::mem::take(&mut progress.has_turn);
-        let chain = &*self.chain;
-        let state = State::read(chain, self.registry).await?;
-        let percent = (state.balance.saturating_mul(U256::from(100))).checked_div(U256::from(state.terms.dailyRefunds));
-        *status = UpkeepStatus {
-            expiry: Some(state.expiry).filter(|expiry| *expiry != 0),
-            has_stake: Some(!state.total.is_zero()),
-            funded_percent: percent.map(|percent| percent.saturating_to()),
-            warnings: state.problems().iter().map(ToString::to_string).collect(),
-        };
         let Some(account) = &self.account else { return Ok(()) };
+        let chain = if progress.is_follower { &*self.chain } else { &*self.source };
         let day = state.head.timestamp / DAY_SECONDS;
-        self.settle(account.address(), &mut progress.pending, day).await?;
+        self.settle(chain, account.address(), &mut progress.pending, day).await?;
         let price = chain.gas_price().await?.ok_or(Error::Unusable("the chain has no gas price".to_owned()))?;
-        // Only a node that waits for its turn keeps counting, so that the turns start anew after a refusal.
+        // Only a node that waits for its turn keeps counting, so that the turns restart after a refusal.
         let (sequence, checks) = std::mem::take(&mut progress.need);
         let checks = if sequence == state.sequence { checks } else { 0 };
-        let Some(job) = state.next_job(chain, price).await? else { return Ok(()) };
+        let Some(job) = self.job(state, progress.is_follower, price).await? else { return Ok(()) };
         let pending = &mut progress.pending;
         let view = View {
             rank: if has_turn { 0 } else { rank(members, self.operator, state.sequence) },
@@ -195,7 +210,9 @@ impl Upkeep {
         next(View { loss, ..view })?;
         self.record(day, loss).await?;
         pending.loss += loss;
-        pending.hashes.push(transaction.hash);
+        if !pending.hashes.contains(&transaction.hash) {
+            pending.hashes.push(transaction.hash);
+        }
         tracing::info!(tx = %transaction.hash, "{}", job.what);
         let receipt = send_and_wait(chain, &self.losses.env, &transaction, interval.max(CHECK_INTERVAL / 4)).await?;
         if !receipt.success {
@@ -207,17 +224,35 @@ impl Upkeep {
         Ok(())
     }
 
+    /// At home, a refunded refresh comes first, because its snapshot would outdate an announcement.
+    async fn job(&self, state: &State, is_follower: bool, price: GasPrice) -> Result<Option<Job>, Error> {
+        let Some(follower) = &state.follower else { return state.next_job(&*self.source, price).await };
+        if is_follower {
+            return follower.adoption(&*self.source, &*self.chain).await;
+        }
+        match state.next_job(&*self.source, price).await {
+            Ok(Some(job)) if job.loss(price).is_zero() => Ok(Some(job)),
+            own => follower.announcement(&*self.source, &*self.chain).await?.map_or(own, |job| Ok(Some(job))),
+        }
+    }
+
     /// Forgets transactions that are mined or dropped. One that has reverted is not refunded.
-    async fn settle(&self, account: Address, pending: &mut Pending, day: u64) -> Result<(), UpkeepError> {
+    async fn settle(
+        &self,
+        chain: &dyn Chain,
+        account: Address,
+        pending: &mut Pending,
+        day: u64,
+    ) -> Result<(), UpkeepError> {
         if pending.hashes.is_empty() {
             return Ok(());
         }
-        let is_offered = self.chain.pending_count(account).await? > pending.nonce;
-        if is_offered && self.chain.transaction_count(account).await? <= pending.nonce {
+        let is_offered = chain.pending_count(account).await? > pending.nonce;
+        if is_offered && chain.transaction_count(account).await? <= pending.nonce {
             return Ok(());
         }
         for hash in &pending.hashes {
-            if let Some(receipt) = self.chain.receipt(*hash).await?.filter(|receipt| !receipt.success) {
+            if let Some(receipt) = chain.receipt(*hash).await?.filter(|receipt| !receipt.success) {
                 self.record(day, receipt.fee.saturating_sub(pending.loss)).await?;
                 break;
             }
@@ -235,6 +270,16 @@ impl Upkeep {
             return Ok(());
         }
         self.losses.write(&Losses { day, wei: self.lost_on(day).await.saturating_add(loss) }).await
+    }
+}
+
+fn status_of(state: &State) -> UpkeepStatus {
+    let percent = |funds: Funds| funds.balance.saturating_mul(U256::from(100)).checked_div(funds.daily);
+    UpkeepStatus {
+        expiry: Some(state.avs_expiry()).filter(|expiry| *expiry != 0),
+        has_stake: Some(!state.avs_total().is_zero()),
+        funded_percent: state.funds().into_iter().filter_map(percent).min().map(|percent| percent.saturating_to()),
+        warnings: state.problems().iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -155,7 +155,7 @@ impl WalletFile {
         avs.registry_kind = self.registry.kind();
         avs.curve = self.curve;
         avs.allocate = self.allocate;
-        avs.verifier = self.registry.tables().map(|set| set.verifier);
+        avs.verifier = self.registry.verifier();
         if let Some(set) = self.registry.operator_set() {
             avs.eigenlayer_avs = Some(set.avs);
             avs.operator_set = set.id;

@@ -73,7 +73,7 @@ pub struct Plan {
     next_step: Option<&'static str>,
     /// The contracts that accept only named senders, and do not know this one.
     unnamed: Vec<Address>,
-    /// The sender's, and the upkeep account's if there is one.
+    /// The sender's, and the upkeep account's on each chain.
     fundings: Vec<Funding>,
 }
 
@@ -82,6 +82,8 @@ struct Funding {
     label: &'static str,
     what: &'static str,
     account: Address,
+    /// Whether it is on the chain where operators register, and that is not the AVS's.
+    is_on_source: bool,
     /// The balance that it should have.
     target: U256,
     /// The most that it gets.
@@ -136,9 +138,10 @@ impl Plan {
         let terms = Terms::read(&source, file.registry).await?;
         if let Registry::StakeRegistry(set) = file.registry
             && known_core(file.source_chain_id).is_some()
-            && !State::read(&source, set.registry).await?.terms.are_genuine(set, file.source_chain_id)
+            && !State::of(&source, &chain, set).await?.is_genuine(set)
         {
-            let why = format!("{} is not this release's `StakeRegistry` on EigenLayer's own core", set.registry);
+            let why =
+                format!("{} is not this release's stake registry on EigenLayer's own core", file.registry.checker());
             return Err(WalletError::Suspicious(why).into());
         }
         let operator = Operator {
@@ -166,23 +169,30 @@ impl Plan {
         }
         self.next_step = self.registration_step().await?.map(|(what, _)| what);
         // The signature comes last. With it, the sender has been funded, and may have spent a part since.
-        let sender = ("sender", FUND, self.file.sender, self.file.sends_transactions);
-        let upkeep = self.file.upkeep.map(|account| ("upkeep", FUND_UPKEEP, account, true));
-        for (label, what, account, is_used) in [sender].into_iter().chain(upkeep) {
+        let sender = ("sender", FUND, self.file.sender, self.file.sends_transactions, false);
+        let sides = [false].into_iter().chain(self.file.registry.verifier().map(|_| true));
+        let upkeep = self.file.upkeep;
+        let upkeeps = sides.filter_map(|is_on_source| Some(("upkeep", FUND_UPKEEP, upkeep?, true, is_on_source)));
+        for (label, what, account, is_used, is_on_source) in [sender].into_iter().chain(upkeeps) {
             let default = if is_used && !is_signed { DEFAULT_BALANCE_WEI } else { 0 };
             let target = self.options.fund.map_or(U256::from(default), |amount| amount.0);
-            let amount = self.missing_balance(account, target).await?;
-            self.fundings.push(Funding { label, what, account, target, amount });
+            let amount = self.missing_balance(self.side(is_on_source).0, account, target).await?;
+            self.fundings.push(Funding { label, what, account, is_on_source, target, amount });
         }
         for contract in &self.file.contracts {
             if !self.unnamed.contains(contract) && self.naming(*contract).await?.is_some() {
                 self.unnamed.push(*contract);
             }
         }
-        if !self.funding().is_zero() {
-            let chain = &self.operator.chain;
+        for is_on_source in [false, true] {
+            let own = self.fundings.iter().filter(|funding| funding.is_on_source == is_on_source);
+            let sum = own.fold(U256::ZERO, |sum, funding| sum.saturating_add(funding.amount));
+            if sum.is_zero() {
+                continue;
+            }
+            let (chain, _) = self.side(is_on_source);
             let have = chain.balance(self.file.join.operator).await?;
-            let need = self.funding().saturating_add(chain.balance_needed(TRANSFER_GAS).await?);
+            let need = sum.saturating_add(chain.balance_needed(TRANSFER_GAS).await?);
             if have < need {
                 return Err(self.no_funds(chain, FUND, have, need));
             }
@@ -207,12 +217,22 @@ impl Plan {
         self.operator.next_step("").await
     }
 
-    fn funding(&self) -> U256 {
-        self.fundings.iter().fold(U256::ZERO, |sum, funding| sum.saturating_add(funding.amount))
+    /// Returns the AVS's chain, or the one where operators register, with its URL.
+    fn side(&self, is_source: bool) -> (&EthereumChain, &str) {
+        let Options { rpc, source_rpc, .. } = &self.options;
+        if is_source {
+            (&self.operator.source, source_rpc.as_ref().unwrap_or(rpc))
+        } else {
+            (&self.operator.chain, rpc)
+        }
     }
 
-    async fn missing_balance(&self, account: Address, target: U256) -> Result<U256, ServiceError> {
-        let chain = &self.operator.chain;
+    async fn missing_balance(
+        &self,
+        chain: &EthereumChain,
+        account: Address,
+        target: U256,
+    ) -> Result<U256, ServiceError> {
         self.settle(chain).await?;
         let head = chain.head().await?.block.hash;
         Ok(target.saturating_sub(chain.balance_at(account, head).await?))
@@ -239,7 +259,8 @@ impl Plan {
 
     /// Whether nothing is left to sign or send.
     pub fn is_done(&self) -> bool {
-        self.next_step.is_none() && self.unnamed.is_empty() && self.funding().is_zero() && self.signature().is_some()
+        let is_funded = self.fundings.iter().all(|funding| funding.amount.is_zero());
+        self.next_step.is_none() && self.unnamed.is_empty() && is_funded && self.signature().is_some()
     }
 
     /// Describes everything that [`Plan::run`] may sign or spend, as pairs of a label and a text.
@@ -273,9 +294,10 @@ impl Plan {
             rows.push(("stake", stake));
             rows.extend(slashing.to_string().lines().map(|line| ("slashing", line.to_owned())));
         }
-        for Funding { label, account, amount, .. } in &self.fundings {
+        for Funding { label, account, amount, is_on_source, .. } in &self.fundings {
             let amount = if amount.is_zero() { "nothing".to_owned() } else { Amount(*amount).to_string() };
-            rows.push((label, format!("{account} gets {amount}")));
+            let place = if *is_on_source { format!(" on chain {source_chain_id}") } else { String::new() };
+            rows.push((label, format!("{account} gets {amount}{place}")));
         }
         rows.extend(self.unnamed.iter().map(|contract| ("names", format!("the sender as yours in {contract}"))));
         let bytes = join.signing_bytes();
@@ -292,10 +314,9 @@ impl Plan {
     /// Carries out the plan, and returns the signature of the join authorization. Adds it to the file at `path`, too.
     #[eigenshift_env::boxed(?Send)]
     pub async fn run(&self, path: &Path) -> Result<Bytes, ServiceError> {
-        let Operator { chain, source, .. } = &self.operator;
-        let rpc = self.options.rpc.as_str();
+        let (chain, rpc) = self.side(false);
         if self.next_step.is_some() {
-            let source_rpc = self.options.source_rpc.as_deref().unwrap_or(rpc);
+            let (source, source_rpc) = self.side(true);
             let mut taken_steps = TakenSteps::default();
             while let Some((what, request)) = self.registration_step().await.map_err(coded)? {
                 taken_steps.add(what).map_err(coded)?;
@@ -317,8 +338,9 @@ impl Plan {
                 result => result?,
             }
         }
-        for &Funding { what, account, target, amount, .. } in &self.fundings {
-            let value = self.missing_balance(account, target).await?.min(amount);
+        for &Funding { what, account, target, amount, is_on_source, .. } in &self.fundings {
+            let (chain, rpc) = self.side(is_on_source);
+            let value = self.missing_balance(chain, account, target).await?.min(amount);
             if !value.is_zero() {
                 let request = TransactionRequest { to: Some(account), value, ..TransactionRequest::default() };
                 self.send(chain, rpc, what, &request).await?;
