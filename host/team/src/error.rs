@@ -62,6 +62,19 @@ pub enum TeamError {
     /// Operators register on another chain than the AVS's, and there is no endpoint for it.
     #[error("operators register on chain {0}: give an endpoint of that chain with --source-rpc")]
     NoSourceRpc(u64),
+    /// A stake registry reaches another chain only through the OP stack's bridge, whose messenger there must name one on the chain where
+    /// operators register.
+    #[error(
+        "chain {chain_id} is no OP-stack rollup of chain {source_id}, so a stake registry cannot reach it: check both endpoints, or \
+         choose another chain or `registry-kind`"
+    )]
+    NoBridge { chain_id: u64, source_id: u64 },
+    /// The follower was deployed first, and the launch file or the release of EigenShift has changed since.
+    #[error(
+        "the deployed follower needs the contract {0} where operators register, which this launch would not deploy: execute the earlier \
+         transactions there, or restore the launch file"
+    )]
+    FollowerDiffers(Address),
     /// The chain lacks the standard CREATE2 factory, through which all contracts are deployed.
     #[error(
         "chain {0} has no CREATE2 factory at 0x4e59b44847b379578588920cA78FbF26c0B4956C: deploy the deterministic deployment proxy first"
@@ -284,6 +297,8 @@ impl TeamError {
             Self::LostLock { .. } => "launch-lost-lock",
             Self::WrongChain { .. } => "launch-wrong-chain",
             Self::NoSourceRpc(_) => "launch-no-source-rpc",
+            Self::NoBridge { .. } => "launch-no-bridge",
+            Self::FollowerDiffers(_) => "launch-follower-differs",
             Self::NoFactory(_) => "launch-no-factory",
             Self::NoSafe { .. } => "launch-no-safe",
             Self::NoCode { .. } => "launch-no-code",

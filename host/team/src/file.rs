@@ -129,7 +129,7 @@ pub struct EigenLayer {
     pub grace: Option<Duration>,
     #[serde(default, with = "text")]
     pub daily_refunds: Option<Amount>,
-    /// All that the launch sends to the registry.
+    /// All that the launch sends to the registry. An announcer gets as much, and a follower a tenth.
     #[serde(default, with = "text")]
     pub refund_balance: Option<Amount>,
     /// Whether the operator set is that of an earlier launch.
@@ -244,6 +244,12 @@ impl LaunchFile {
         })
     }
 
+    /// Whether the AVS's chain gets its stakes from a `StakeRegistry` on another one.
+    #[must_use]
+    pub fn has_follower(&self) -> bool {
+        self.registry_kind == RegistryKind::StakeRegistry && self.source_chain_id() != self.chain_id
+    }
+
     /// Returns the id of the chain where operators register.
     #[must_use]
     pub fn source_chain_id(&self) -> u64 {
@@ -314,7 +320,6 @@ sender = "0x5555555555555555555555555555555555555555"
             ("slasher =", "grace = \"4d\"\nslasher =", "(eigenlayer.grace)"),
             ("slasher =", "staleness = \"9d\"\nslasher =", "only for operator tables"),
             ("stake-registry", "operator-set", "only for stake-registry"),
-            ("chain-id = 1\nowner", "chain-id = 8453\nowner", "where operators register"),
             ("[\"0x3333", "[\"0x6666666666666666666666666666666666666666\", \"0x3333", "equal-shares"),
         ] {
             let error = parse(&stake_example().replace(old, new)).unwrap_err().to_string();

@@ -7,7 +7,7 @@
 //! - [`mirror`]: deploys a mirror on another chain.
 //! - [`sync`]: refunds the members' senders, and publishes the descriptor.
 //! - [`rewards`]: plans and submits rewards.
-//! - [`operators`]: admits and ejects operators.
+//! - [`operators`]: admits and ejects operators, and takes such changes to other chains.
 //! - [`launch`]: checks a launch file against the chains, and derives the missing transactions.
 //! - `team`: [`Team`], a launch file with connections to its chains.
 //! - `simulation`: runs transactions as the owner, without sending them.

@@ -23,7 +23,7 @@ const HEADING: &str = "# Written by `eigenshift team`. Keep it beside the launch
 pub struct Lock {
     /// `Registrar`, on the chain where operators register. Only for operator sets.
     pub registrar: Option<Address>,
-    /// The table checker, or this project's registry.
+    /// On the AVS's chain: the table checker, this project's registry, or its follower.
     pub checker: Option<Address>,
     pub service_manager: Option<Address>,
     /// The structs with which the launch has deployed the service manager. A contract need not state them itself.
@@ -41,9 +41,12 @@ pub struct Lock {
     /// their batches.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub superseded: BTreeMap<String, Vec<Address>>,
-    /// The `RegistryCopy` on each chain that has a mirror, by chain id.
+    /// The mirrors' checker on each chain that has any, by chain id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub registry_copies: BTreeMap<String, Address>,
+    /// Each mirror's first index, by chain id and address. It is part of the address, so a second run needs it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrors: BTreeMap<String, BTreeMap<Address, u32>>,
     /// The launch that these addresses belong to.
     pub launch: Option<Identity>,
 }

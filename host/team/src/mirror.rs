@@ -1,25 +1,30 @@
 //! Deploys a mirror of the AVS's answers on another chain, and keeps its knowledge of the operators current.
 //!
-//! No address depends on the time of the run, so a second run finds the contracts of the first.
+//! A mirror's address follows from its code, its settings and the lock file, so a second run finds the contracts of the first.
+
+use std::collections::BTreeMap;
 
 use alloy_json_abi::{JsonAbi, Param};
 use alloy_primitives::aliases::U96;
 use alloy_sol_types::{SolValue, sol};
 use eigenshift_artifact::Artifact;
-use eigenshift_bls::Curve;
 use eigenshift_chain::deploy::init_code;
 use eigenshift_chain::networks::Network;
-use eigenshift_chain::{Chain, Error, EthereumChain, RpcUrl, registry};
+use eigenshift_chain::registry::follower::{self, Terms};
+use eigenshift_chain::{Chain, Error, EthereumChain, RpcUrl};
 use eigenshift_engine::logic::base::Binding;
-use eigenshift_types::{Address, B256, RegistryKind, U256, keccak256};
+use eigenshift_types::{Address, B256, U256, keccak256};
 use tokio::task::block_in_place;
 
 use crate::calls as abi;
 use crate::create2::{self, FACTORY};
 use crate::file::presets;
+use crate::operators::Gap;
+use crate::operators::replica::Replica;
 use crate::operators::snapshot::{Snapshot, probe};
+use crate::simulation::{Call, decode, read_contract};
 use crate::team::{connect, read};
-use crate::{Delivered, Delivery, Step, Team, TeamError, launch};
+use crate::{Delivered, Delivery, Lock, Step, Team, TeamError, launch};
 
 const REGISTRY_COPY: &str = include_str!("../../../contracts/out/RegistryCopy.json");
 const CONSTRUCTOR: [&str; 2] = ["address", "(uint256,address,bytes32,bytes,uint8,uint32,uint32)"];
@@ -40,11 +45,9 @@ sol! {
 
     function logsCertificates() returns (bool);
     function avsSchemaHash() returns (bytes32);
+    function count() returns (uint32);
+    function maxSpan() returns (uint32);
     function operatorTableUpdater() returns (address);
-
-    // `contracts/registries/RegistryCopy.sol`.
-    function post(uint32 homeBlock, uint256[2][] keys, uint96[] stakes);
-    function snapshotAt(uint32 homeBlock) returns (uint32);
 }
 
 /// `team mirror` cannot deploy this mirror.
@@ -65,7 +68,19 @@ pub enum MirrorError {
          both with the same release"
     )]
     OtherRelease(Address),
-    /// Mirrors need an operator set, or an `operator-registry` with BN254 keys and only quorum 0.
+    /// A mirror of release 0.6 lets the deliverer choose among the owner's snapshots. Deployed ones still get them.
+    #[error(
+        "this mirror is from the library of release 0.6, and is not deployed yet: compile it and the home contract with this release, or \
+         omit --artifact to update only the deployed mirrors"
+    )]
+    FormerRelease,
+    /// The mirror would refuse batches that the home contract accepts, or accept others.
+    #[error("the home contract's `maxSpan()` is {0}: override that function in the mirror with the same value")]
+    OtherSpan(u32),
+    /// Without --artifact, the command only updates the checker that the lock file records for the destination.
+    #[error("the lock file records no mirror on chain {0}: pass the artifact of your `AvsMirror` with --artifact")]
+    NotRecorded(u64),
+    /// Mirrors need an operator set, a `stake-registry`, or an `operator-registry` with BN254 keys and only quorum 0.
     #[error(
         "a mirror cannot verify the certificates of this registry or its quorums: run a second AVS on the destination, with this chain \
          as its source chain"
@@ -95,7 +110,9 @@ impl MirrorError {
         match self {
             Self::Team(error) => error.code(),
             Self::NoCertificates(_) => "mirror-no-certificates",
-            Self::OtherRelease(_) => "mirror-other-release",
+            Self::OtherRelease(_) | Self::FormerRelease => "mirror-other-release",
+            Self::OtherSpan(_) => "mirror-other-span",
+            Self::NotRecorded(_) => "mirror-not-recorded",
             Self::Unsupported => "mirror-unsupported-registry",
             Self::NoVerifier(_) | Self::OtherVerifier(_) => "mirror-verifier",
             Self::Constructor => "mirror-constructor",
@@ -112,117 +129,237 @@ impl From<Error> for MirrorError {
 pub struct Request {
     /// An endpoint of the destination.
     pub to: RpcUrl,
-    /// The team's `AvsMirror`.
-    pub artifact: Artifact,
+    /// The team's `AvsMirror`. Without it, only the recorded checker is updated.
+    pub artifact: Option<Artifact>,
     pub verifier: Option<Address>,
     pub grace_blocks: Option<u32>,
 }
 
 /// A mirror, and the transactions that it still needs.
 pub struct Plan {
-    pub mirror: Address,
-    pub checker: Address,
+    /// With its settings. `None` without an artifact.
+    pub mirror: Option<(Address, Home)>,
     pub chain_id: u64,
-    pub grace_blocks: u32,
     pub steps: Vec<Step>,
-    /// The team, with the destination as its only chain.
-    destination: Team,
+    replica: Replica,
+    lock: Lock,
 }
 
-/// Collects the missing transactions on the destination.
-struct Planner {
+/// Collects the missing transactions.
+struct Planner<'a> {
+    home: &'a Snapshot<'a>,
+    /// The destination.
     chain: EthereumChain,
     at: B256,
     salt: B256,
     steps: Vec<Step>,
 }
 
-/// Derives the missing transactions from both chains. Sends nothing.
+/// Derives the missing transactions from both chains. Sends and writes nothing.
+#[eigenshift_env::boxed]
 pub async fn plan(team: &Team, request: &Request, delivery: &Delivery) -> Result<Plan, MirrorError> {
-    if !takes_checker_and_home(&request.artifact.abi) {
+    if request.artifact.as_ref().is_some_and(|artifact| !takes_checker_and_home(&artifact.abi)) {
         return Err(MirrorError::Constructor);
     }
-    let code = request.artifact.bytecode().map_err(TeamError::from)?;
-    let lock = team.lock()?;
-    let snapshot = Snapshot::take(team, &lock).await?;
+    let mut lock = team.lock()?;
+    let home = Snapshot::take(team, &lock).await?;
     let chain = connect(&team.env, "--to", &request.to, None).await?;
     let chain_id = chain.chain_id();
-    launch::check_safe(&Team { source: chain.clone(), ..team.clone() }, delivery).await?;
-    let destination = Team { chain: chain.clone(), source: chain.clone(), ..team.clone() };
+    let destination = Team { source: chain.clone(), ..team.clone() };
+    launch::check_safe(&destination, delivery).await?;
     // Pending transactions would outdate the steps.
     destination.wait_for_pending(delivery).await?;
-    if !chain.has_code(FACTORY).await? {
-        return Err(TeamError::NoFactory(chain_id).into());
-    }
-
-    let day_blocks = GRACE_MS / Network::of(chain_id).block_ms.unwrap_or(DEFAULT_BLOCK_MS);
-    let grace_blocks = request.grace_blocks.unwrap_or(u32::try_from(day_blocks).unwrap_or(u32::MAX));
-    let home = read_home(&snapshot, grace_blocks).await?;
-    // This error came with the finality certificates.
-    if request.artifact.abi.error("AnswersExpired").is_some() != (snapshot.binding().await? == Binding::Finality) {
-        return Err(MirrorError::OtherRelease(home.avs));
-    }
-    let salt = keccak256((home.chainId, home.avs).abi_encode_params());
     let at = chain.head().await?.block.hash;
-    let mut planner = Planner { chain, at, salt, steps: Vec::new() };
-    let checker = match team.file.registry_kind {
-        RegistryKind::OperatorSet | RegistryKind::EcdsaOperatorSet => {
-            planner.table_checker(team, request.verifier).await?
+    let salt = keccak256((U256::from(team.chain.chain_id()), home.service_manager).abi_encode_params());
+    let mut planner = Planner { home: &home, chain, at, salt, steps: Vec::new() };
+    let recorded = lock.registry_copies.get(&chain_id.to_string()).copied();
+    let mut mirror = None;
+    let checker = match &request.artifact {
+        None => {
+            let checker = recorded.ok_or(MirrorError::NotRecorded(chain_id))?;
+            planner.steps = planner.replica(checker).gap().await?.steps;
+            checker
         }
-        RegistryKind::OperatorRegistry if matches!(&home.quorumNumbers[..], [0]) => {
-            let copy = planner.registry_copy(&snapshot, lock.registry_copies.get(&chain_id.to_string())).await?;
-            if !matches!(delivery, Delivery::DryRun) {
-                let mut updated = lock.clone();
-                updated.registry_copies.insert(chain_id.to_string(), copy);
-                block_in_place(|| updated.write(&team.path))?;
-            }
-            copy
+        Some(artifact) => {
+            let settings = planner.settings(artifact, request.grace_blocks).await?;
+            let checker = planner.checker(recorded, artifact, &settings, request.verifier).await?;
+            let known = lock.mirrors.entry(chain_id.to_string()).or_default();
+            let (address, settings) = planner.mirror(artifact, checker, settings, known).await?;
+            known.insert(address, settings.firstIndex);
+            mirror = Some((address, settings));
+            checker
         }
-        _ => return Err(MirrorError::Unsupported),
     };
-    let mirror = planner.deploy("the mirror", &code, &(checker, home).abi_encode_params()).await?;
-    Ok(Plan { mirror, checker, chain_id, grace_blocks, steps: planner.steps, destination })
+    lock.registry_copies.insert(chain_id.to_string(), checker);
+    Ok(Plan { mirror, chain_id, replica: planner.replica(checker), steps: planner.steps, lock })
 }
 
 impl Plan {
-    pub async fn deliver(&self, delivery: &Delivery) -> Result<Delivered, MirrorError> {
-        Ok(self.destination.deliver("mirror", &self.steps, delivery).await?)
+    #[must_use]
+    pub const fn checker(&self) -> Address {
+        self.replica.checker
     }
+
+    /// Records the mirror in the lock, and delivers the steps. Returns what the checker lacks then, or `None` if they are handed over.
+    #[eigenshift_env::boxed]
+    pub async fn deliver(&self, delivery: &Delivery) -> Result<Option<Gap>, MirrorError> {
+        let team = &self.replica.team;
+        if !matches!(delivery, Delivery::DryRun) && self.lock != team.lock()? {
+            block_in_place(|| self.lock.write(&team.path))?;
+        }
+        if team.deliver("mirror", &self.steps, delivery).await? == Delivered::HandedOver {
+            return Ok(None);
+        }
+        Ok(Some(self.replica.gap().await?))
+    }
+}
+
+/// This error came with release 0.7.
+fn is_former(artifact: &Artifact) -> bool {
+    artifact.abi.error("AnswersExpired").is_none()
 }
 
 fn takes_checker_and_home(abi: &JsonAbi) -> bool {
     abi.constructor.as_ref().is_some_and(|found| found.inputs.iter().map(Param::selector_type).eq(CONSTRUCTOR))
 }
 
-async fn read_home(snapshot: &Snapshot<'_>, grace_blocks: u32) -> Result<Home, MirrorError> {
-    let avs = snapshot.service_manager;
-    if snapshot.ask_contract(&logsCertificatesCall {}).await? != Some(true) {
-        return Err(MirrorError::NoCertificates(avs));
+impl Planner<'_> {
+    fn replica(&self, checker: Address) -> Replica {
+        Replica::of_mirror(self.home, &self.chain, checker)
     }
-    let chain = &snapshot.team.chain;
-    let at = snapshot.head.block.hash;
-    Ok(Home {
-        chainId: U256::from(chain.chain_id()),
-        avs,
-        schemaHash: read(chain, avs, &avsSchemaHashCall {}, at).await?,
-        quorumNumbers: read(chain, avs, &abi::quorumsCall {}, at).await?,
-        thresholdPercentage: read(chain, avs, &abi::thresholdPercentageCall {}, at).await?,
-        firstIndex: 0,
-        graceBlocks: grace_blocks,
-    })
-}
 
-impl Planner {
-    async fn deploy(&mut self, name: &str, code: &[u8], arguments: &[u8]) -> Result<Address, Error> {
-        let (address, request) = create2::deploy(self.salt, &[code, arguments].concat());
-        if !self.chain.has_code(address).await? {
-            let what = format!("deploy {name} at {address}");
-            self.steps.push(Step { what, chain_id: self.chain.chain_id(), request });
+    /// Returns the settings of a new mirror.
+    async fn settings(&self, artifact: &Artifact, grace_blocks: Option<u32>) -> Result<Home, MirrorError> {
+        let avs = self.home.service_manager;
+        if self.home.ask_contract(&logsCertificatesCall {}).await? != Some(true) {
+            return Err(MirrorError::NoCertificates(avs));
+        }
+        if is_former(artifact) == (self.home.binding().await? == Binding::Finality) {
+            return Err(MirrorError::OtherRelease(avs));
+        }
+        let chain = &self.home.team.chain;
+        let at = self.home.head.block.hash;
+        let day_blocks = GRACE_MS / Network::of(self.chain.chain_id()).block_ms.unwrap_or(DEFAULT_BLOCK_MS);
+        Ok(Home {
+            chainId: U256::from(chain.chain_id()),
+            avs,
+            schemaHash: read(chain, avs, &avsSchemaHashCall {}, at).await?,
+            quorumNumbers: read(chain, avs, &abi::quorumsCall {}, at).await?,
+            thresholdPercentage: read(chain, avs, &abi::thresholdPercentageCall {}, at).await?,
+            firstIndex: read(chain, avs, &countCall {}, at).await?,
+            graceBlocks: grace_blocks.unwrap_or(u32::try_from(day_blocks).unwrap_or(u32::MAX)),
+        })
+    }
+
+    /// Prefers a mirror that `known` records, or one that starts at the first question, as those of release 0.6 do.
+    async fn mirror(
+        &mut self,
+        artifact: &Artifact,
+        checker: Address,
+        settings: Home,
+        known: &BTreeMap<Address, u32>,
+    ) -> Result<(Address, Home), MirrorError> {
+        let code = artifact.bytecode().map_err(TeamError::from)?;
+        let starting_at = |index: u32| Home { firstIndex: index, ..settings.clone() };
+        let creation = |index: u32| [&code[..], &(checker, starting_at(index)).abi_encode_params()].concat();
+        let salt = self.salt;
+        let address = |index: u32| create2::deploy(salt, &creation(index)).0;
+        let first = match known.iter().find(|(mirror, index)| address(**index) == **mirror) {
+            Some((_, index)) => *index,
+            None if self.chain.has_code(address(0)).await? => 0,
+            None => settings.firstIndex,
+        };
+        let mirror = address(first);
+        if !self.chain.has_code(mirror).await? {
+            if is_former(artifact) && self.home.registry().tables().is_none() {
+                return Err(MirrorError::FormerRelease);
+            }
+            self.deploy("the mirror", &self.chain.clone(), salt, &creation(first)).await?;
+            self.check_span(mirror).await?;
+        }
+        Ok((mirror, starting_at(first)))
+    }
+
+    async fn check_span(&self, mirror: Address) -> Result<(), MirrorError> {
+        let reads = vec![Call::of(mirror, &maxSpanCall {})];
+        let replies = read_contract(&self.chain, self.home.team.file.owner, &self.steps, mirror, reads).await?;
+        let spans =
+            self.home.ask_contract(&maxSpanCall {}).await?.zip(decode::<maxSpanCall>(replies.into_iter().next()));
+        spans.filter(|(home, own)| home != own).map_or(Ok(()), |(home, _)| Err(MirrorError::OtherSpan(home)))
+    }
+
+    async fn deploy(
+        &mut self,
+        name: &str,
+        chain: &EthereumChain,
+        salt: B256,
+        creation: &[u8],
+    ) -> Result<Address, TeamError> {
+        let (address, request) = create2::deploy(salt, creation);
+        if !chain.has_code(address).await? {
+            if !chain.has_code(FACTORY).await? {
+                return Err(TeamError::NoFactory(chain.chain_id()));
+            }
+            self.steps.push(Step { what: format!("deploy {name} at {address}"), chain_id: chain.chain_id(), request });
         }
         Ok(address)
     }
 
-    async fn table_checker(&mut self, team: &Team, given: Option<Address>) -> Result<Address, MirrorError> {
+    /// A `recorded` checker takes precedence: a later release has other bytecode, and existing mirrors must keep getting snapshots.
+    async fn checker(
+        &mut self,
+        recorded: Option<Address>,
+        artifact: &Artifact,
+        settings: &Home,
+        verifier: Option<Address>,
+    ) -> Result<Address, MirrorError> {
+        let registry = self.home.registry();
+        if registry.tables().is_some() {
+            let checker = self.table_checker(verifier).await?;
+            self.steps.extend(self.replica(checker).gap().await?.steps);
+            return Ok(checker);
+        }
+        if settings.quorumNumbers[..] != [0] {
+            return Err(MirrorError::Unsupported);
+        }
+        if let Some(checker) = recorded
+            && self.chain.has_code(checker).await?
+        {
+            let gap = self.replica(checker).gap().await?;
+            if gap.is_former_copy == is_former(artifact) {
+                self.steps.extend(gap.steps);
+                // An interrupted run may have deployed only one of the two.
+                self.follower(Some(checker)).await?;
+                return Ok(checker);
+            }
+        }
+        if let Some(checker) = self.follower(None).await? {
+            return Ok(checker);
+        }
+        let creation = [&init_code(REGISTRY_COPY)?[..], &self.home.team.file.owner.abi_encode()].concat();
+        let copy = self.deploy("the registry's copy", &self.chain.clone(), self.salt, &creation).await?;
+        self.steps.extend(self.replica(copy).copy_gap().await?.steps);
+        Ok(copy)
+    }
+
+    /// Returns `None` unless the destination is a rollup of the stake registry's chain, which is also the home chain. With `only`, it
+    /// deploys nothing for another follower than that one.
+    async fn follower(&mut self, only: Option<Address>) -> Result<Option<Address>, TeamError> {
+        let home = self.home;
+        let Some(state) = home.stake.as_ref().filter(|state| state.follower.is_none()) else { return Ok(None) };
+        let Some(portal) = follower::portal(&home.team.chain, &self.chain).await? else { return Ok(None) };
+        // The relay pays for its upkeep, as for the deliveries.
+        let terms = Terms { registry: state.registry, portal, grace: state.terms.grace, dailyRefunds: U96::ZERO };
+        let [(_, announcer), (address, follower)] = terms.contracts()?;
+        if only.is_some_and(|only| only != address) {
+            return Ok(None);
+        }
+        self.deploy("the announcer", &home.team.chain, B256::ZERO, &announcer).await?;
+        self.deploy("the follower", &self.chain.clone(), B256::ZERO, &follower).await.map(Some)
+    }
+
+    async fn table_checker(&mut self, given: Option<Address>) -> Result<Address, MirrorError> {
+        let team = self.home.team;
         let set = team.operator_set().ok_or(MirrorError::Unsupported)?;
         let kind = team.file.registry_kind;
         let chain_id = self.chain.chain_id();
@@ -241,50 +378,8 @@ impl Planner {
             return Err(MirrorError::NoVerifier(chain_id));
         }
 
-        let arguments = (verifier, set.avs, set.id).abi_encode_params();
-        let checker = self.deploy("the checker", &launch::table_checker_code(kind)?, &arguments).await?;
-        let newest = abi::latestReferenceTimestampCall { set: abi::OperatorSet { avs: set.avs, id: set.id } };
-        let newest = read(&self.chain, verifier, &newest, self.at).await?;
-        // A new checker notes the table in its constructor.
-        let noted = probe(&self.chain, checker, &abi::notedTableAtCall { blockNumber: u32::MAX }, self.at).await?;
-        if noted.is_some_and(|noted| noted < newest) {
-            self.steps.push(Step::call("note the newest operator table", &self.chain, checker, &abi::noteTableCall {}));
-        }
-        Ok(checker)
-    }
-
-    /// A `recorded` copy takes precedence: a later release has other bytecode, and existing mirrors must keep getting snapshots.
-    async fn registry_copy(&mut self, home: &Snapshot<'_>, recorded: Option<&Address>) -> Result<Address, MirrorError> {
-        let copy = match recorded {
-            Some(&copy) if self.chain.has_code(copy).await? => copy,
-            _ => {
-                let owner = home.team.file.owner.abi_encode();
-                self.deploy("the registry's copy", &init_code(REGISTRY_COPY)?, &owner).await?
-            }
-        };
-        let chain = &home.team.chain;
-        let set = registry::operators(chain, home.registry(), Curve::Bn254, &[0], home.head.block).await?;
-        let newest = probe(&self.chain, copy, &snapshotAtCall { homeBlock: u32::MAX }, self.at).await?.unwrap_or(0);
-        if newest != 0
-            && let Some(then) = chain.header_by_number(newest.into()).await?
-        {
-            match registry::operators(chain, home.registry(), Curve::Bn254, &[0], then.block).await {
-                Ok(posted) if posted.digest == set.digest => return Ok(copy),
-                Err(error) if error.is_transient() => return Err(error.into()),
-                // An endpoint without that history must not keep a team from removing an operator.
-                _ => {}
-            }
-        }
-
-        let mut keys = Vec::new();
-        let mut stakes: Vec<U96> = Vec::new();
-        for operator in &set.operators {
-            keys.push(<[U256; 2] as SolValue>::abi_decode(&operator.g1).map_err(|_| MirrorError::Unsupported)?);
-            stakes.push(operator.stakes.first().copied().unwrap_or_default().get().saturating_to());
-        }
-        let block = u32::try_from(home.head.block.number).map_err(|_| MirrorError::Unsupported)?;
-        let what = format!("post the {} operators of home block {block}", keys.len());
-        self.steps.push(Step::call(what, &self.chain, copy, &postCall { homeBlock: block, keys, stakes }));
-        Ok(copy)
+        let creation =
+            [&launch::table_checker_code(kind)?[..], &(verifier, set.avs, set.id).abi_encode_params()].concat();
+        Ok(self.deploy("the checker", &self.chain.clone(), self.salt, &creation).await?)
     }
 }

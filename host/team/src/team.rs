@@ -34,6 +34,8 @@ pub struct Team {
     pub chain: EthereumChain,
     /// The chain where operators register. The same as `chain` for `operator-registry`.
     pub source: EthereumChain,
+    /// Endpoints of the chains that have mirrors, in any order.
+    pub mirror_rpcs: Vec<RpcUrl>,
     /// Receives each step, and the instructions for a Safe or a wallet.
     pub progress: Progress,
 }
@@ -61,7 +63,7 @@ impl Team {
             Some(url) => connect(env, "--source-rpc", url, Some(source_id)).await?,
             None => return Err(TeamError::NoSourceRpc(source_id)),
         };
-        Ok(Self { env: env.clone(), path: path.to_owned(), file, chain, source, progress })
+        Ok(Self { env: env.clone(), path: path.to_owned(), file, chain, source, mirror_rpcs: Vec::new(), progress })
     }
 
     /// Returns the operator set, if it has tables.
@@ -169,7 +171,7 @@ impl Team {
         match delivery {
             Delivery::Key(signer) => loop {
                 for step in &part {
-                    let chain = if step.chain_id == self.file.chain_id { &self.chain } else { &self.source };
+                    let chain = if step.chain_id == self.chain.chain_id() { &self.chain } else { &self.source };
                     transactions::send(&self.env, chain, signer.as_ref(), &step.what, &step.request, say).await?;
                 }
                 if later.is_empty() {
@@ -182,7 +184,7 @@ impl Team {
                 let mut on_chain = CastCommands::new(&self.chain, owner, "EIGENSHIFT_RPC").await?;
                 let mut on_source = CastCommands::new(&self.source, owner, "EIGENSHIFT_SOURCE_RPC").await?;
                 for step in &part {
-                    let commands = if step.chain_id == self.file.chain_id { &mut on_chain } else { &mut on_source };
+                    let commands = if step.chain_id == self.chain.chain_id() { &mut on_chain } else { &mut on_source };
                     say(&format!("# {}\n{}", step.what, commands.command(&step.request)));
                 }
                 say("# Nothing is sent yet. Set the URLs, and send these in order. With a Trezor, use --trezor.");

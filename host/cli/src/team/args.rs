@@ -34,6 +34,23 @@ impl TeamArgs {
     }
 }
 
+/// For the commands that also look at mirrors.
+#[derive(Args, Debug)]
+pub(super) struct TeamWithMirrorsArgs {
+    #[command(flatten)]
+    team: TeamArgs,
+    /// JSON-RPC endpoint of a chain with a mirror. May be repeated. A mirror without one counts as unfinished.
+    #[arg(long, value_name = "URL")]
+    mirror_rpc: Vec<String>,
+}
+
+impl TeamWithMirrorsArgs {
+    pub(super) async fn connect(&self) -> Result<Team, CliError> {
+        let mirror_rpcs = self.mirror_rpc.iter().map(|url| url.parse()).collect::<Result<_, _>>()?;
+        Ok(Team { mirror_rpcs, ..self.team.connect().await? })
+    }
+}
+
 /// Without any of these, a command prints `cast send` lines.
 #[derive(Args, Debug)]
 pub(super) struct DeliveryArgs {

@@ -5,7 +5,7 @@ use eigenshift_config::{FromText, number_parser};
 use eigenshift_team::operators::{self, Admission, Ejection};
 use eigenshift_types::Address;
 
-use super::args::{DeliveryArgs, TeamArgs};
+use super::args::{DeliveryArgs, TeamArgs, TeamWithMirrorsArgs};
 use crate::CliError;
 
 #[derive(Args, Debug)]
@@ -28,14 +28,14 @@ pub(crate) struct AllowArgs {
 #[derive(Args, Debug)]
 pub(crate) struct EjectArgs {
     #[command(flatten)]
-    team: TeamArgs,
+    team: TeamWithMirrorsArgs,
     /// The operators' accounts.
     #[arg(value_name = "OPERATOR", required = true, value_parser = Address::from_text)]
     operators: Vec<Address>,
     /// Stop refunding this account too, besides the operators' senders in the launch file and its lock. May be repeated.
     #[arg(long = "sender", value_name = "ADDRESS", value_parser = Address::from_text)]
     senders: Vec<Address>,
-    /// With operator tables: wait for the next one, which can take days, and finish the ejection.
+    /// Wait for a bridge and for finality, which take minutes, or for the next operator table, which can take days.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

@@ -8,7 +8,7 @@ use eigenshift_team::operators::rough_duration;
 use eigenshift_team::status::{self, Facts, Finding, OperatorFacts, OwnerKind, TableFacts, Verdict};
 use serde_json::json;
 
-use super::args::TeamArgs;
+use super::args::TeamWithMirrorsArgs;
 use crate::CliError;
 
 const COLUMNS: [&str; 9] =
@@ -17,7 +17,7 @@ const COLUMNS: [&str; 9] =
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
-    team: TeamArgs,
+    team: TeamWithMirrorsArgs,
     /// The descriptor that you publish. The command asks the members that it lists. [default: the one that `team launch` writes]
     #[arg(long, value_name = "FILE")]
     descriptor: Option<PathBuf>,
@@ -55,8 +55,14 @@ fn contracts(facts: &Facts) -> Vec<String> {
     let mut rows = vec![
         ("owner", format!("{}: {}", facts.owner.address, kinds.collect::<Vec<_>>().join(", "))),
         ("contract", facts.contract.address.to_string()),
-        (if has_tables { "checker" } else { "registry" }, facts.checker.to_string()),
     ];
+    match facts.stake.as_ref().and_then(|state| Some((state, state.follower.as_ref()?))) {
+        Some((state, follower)) => rows.extend([
+            ("registry", format!("{} on chain {}", state.registry, state.chain_id)),
+            ("follower", format!("{}, which has adopted snapshot {}", follower.address, follower.adopted)),
+        ]),
+        None => rows.push((if has_tables { "checker" } else { "registry" }, facts.checker.to_string())),
+    }
     rows.extend(facts.registrar.map(|registrar| ("registrar", registrar.to_string())));
     rows.extend(facts.slashing.iter().map(|line| ("slashing", line.clone())));
     rows.extend(facts.authority.lines().into_iter().map(|line| ("admins", line)));
@@ -67,7 +73,11 @@ fn contracts(facts: &Facts) -> Vec<String> {
         let left = rough_duration(state.seconds_left());
         rows.push((
             "stake",
-            format!("{} shares for {left}, and {} for refunds", state.total, eigenshift_types::Amount(state.balance)),
+            format!(
+                "{} shares for {left}, and {} for refunds",
+                state.avs_total(),
+                eigenshift_types::Amount(state.balance)
+            ),
         ));
     }
     rows.into_iter().map(|(label, text)| format!("{label:<10} {text}")).collect()

@@ -186,9 +186,7 @@ fn check_eigenlayer(problems: &mut Problems<'_>, file: &LaunchFile, eigenlayer: 
 }
 
 fn check_stake(problems: &mut Problems<'_>, file: &LaunchFile, eigenlayer: &EigenLayer) {
-    const SAME_CHAIN: &str = "a stake-registry serves only the chain where operators register: write operator-set";
     const NO_MINIMUM: &str = "add `min-stake`, the least total of shares with which the AVS answers";
-    problems.add_if(eigenlayer.chain_id != file.chain_id, "registry-kind", SAME_CHAIN);
     problems.add_if(eigenlayer.min_stake.is_none(), "eigenlayer", NO_MINIMUM);
     let max = Amount((U256::ONE << 88_usize) - U256::ONE);
     for (key, amount) in
@@ -242,7 +240,7 @@ pub(super) fn cluster_problem(file: &LaunchFile, cluster: &Table) -> Option<Stri
         RegistryKind::OperatorSet => Registry::OperatorSet(set),
         RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
         RegistryKind::StakeRegistry => {
-            Registry::StakeRegistry(StakeSet { registry: file.owner, avs: file.owner, id: 0 })
+            Registry::StakeRegistry(StakeSet { registry: file.owner, follower: None, avs: file.owner, id: 0 })
         }
         _ => Registry::OperatorRegistry(file.owner),
     };

@@ -50,7 +50,7 @@ impl Draft {
         if let Some(&(_, chain_id, source_id)) = NAMES.iter().find(|(name, _, _)| *name == network) {
             let mut draft = Self { keys: Table::new(), is_built_in: true };
             draft.set("chain-id", i64::from(chain_id));
-            draft.set("registry-kind", if chain_id == source_id { "stake-registry" } else { "operator-set" });
+            draft.set("registry-kind", "stake-registry");
             draft.set("eigenlayer.chain-id", i64::from(source_id));
             return Ok(draft);
         }
@@ -163,9 +163,7 @@ mod tests {
             for key in ["id", "owner", "publishers"].into_iter().chain(in_sections) {
                 draft.set(key, example().get(key).unwrap().clone());
             }
-            if ["ethereum", "sepolia"].contains(&name) {
-                draft.set("eigenlayer.min-stake", "1 ether");
-            }
+            draft.set("eigenlayer.min-stake", "1 ether");
             let folder = tempfile::tempdir().unwrap();
             assert_eq!(draft.write(&folder.path().join("launch.toml")).unwrap().chain_id, u64::from(chain_id));
         }

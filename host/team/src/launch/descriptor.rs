@@ -46,6 +46,8 @@ pub struct Launched {
     /// What releases are signed for.
     pub service: Service,
     pub(super) checker: Address,
+    /// The checker, unless that is its follower.
+    pub(super) registry: Address,
     pub(super) cluster: Table,
 }
 
@@ -72,7 +74,8 @@ impl Launched {
             .and_then(|eigenlayer| eigenlayer.rewards_coordinator)
             .filter(|coordinator| Some(*coordinator) != rewards_coordinator(file.source_chain_id()));
         let format = oldest_format(file.registry_kind, threshold.is_some() || coordinator.is_some());
-        let registry = eigenlayer.and_then(|eigenlayer| eigenlayer.registry).unwrap_or(self.checker);
+        let registry = eigenlayer.and_then(|eigenlayer| eigenlayer.registry).unwrap_or(self.registry);
+        let follower = file.has_follower().then_some(self.checker);
         let entries = [
             ("format", Some(Value::Integer(format.into()))),
             ("id", Some(quoted(&file.id))),
@@ -80,7 +83,7 @@ impl Launched {
             ("service-manager", Some(quoted(&self.service.service_manager))),
             ("registry-kind", Some(quoted(&file.registry_kind.name()))),
             ("registry", Some(quoted(&registry))),
-            ("verifier", eigenlayer.and_then(|eigenlayer| eigenlayer.verifier.as_ref()).map(quoted)),
+            ("verifier", eigenlayer.and_then(|eigenlayer| eigenlayer.verifier).or(follower).as_ref().map(quoted)),
             ("operator-set", eigenlayer.map(|eigenlayer| Value::Integer(eigenlayer.operator_set.into()))),
             ("eigenlayer-avs", eigenlayer.map(|_| quoted(&file.owner))),
             ("rewards-coordinator", coordinator.as_ref().map(quoted)),
@@ -109,8 +112,8 @@ mod tests {
         let file = parse(text).unwrap();
         let service =
             Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: Address::repeat_byte(7) };
-        let launched =
-            Launched { service, checker: Address::repeat_byte(8), cluster: "quorums = [0]".parse().unwrap() };
+        let checker = Address::repeat_byte(8);
+        let launched = Launched { service, checker, registry: checker, cluster: "quorums = [0]".parse().unwrap() };
         let plugin = format!("oci://registry.example.org/squares@sha256:{}", "ab".repeat(32)).parse().unwrap();
         Descriptor::parse(launched.descriptor(&file, &plugin).as_bytes()).unwrap()
     }

@@ -36,6 +36,12 @@ impl Deployment {
         Self { address, missing: Some(request) }
     }
 
+    /// With a salt of zero, an operator can check the code from the address.
+    pub(super) fn verifiable(creation: &[u8]) -> Self {
+        let (address, request) = create2::deploy(B256::ZERO, creation);
+        Self { address, missing: Some(request) }
+    }
+
     pub(super) fn registrar(file: &LaunchFile, allocations: Address, keys: Address, set: u32) -> Result<Self, Error> {
         if let Some(terms) = file.stake_terms() {
             let arguments = (allocations, keys, file.owner, set, max_members(terms.strategies.len()) as u64);
@@ -47,9 +53,7 @@ impl Deployment {
     /// The table checker, or one of this project's registries.
     pub(super) fn checker(file: &LaunchFile) -> Result<Self, Error> {
         if let Some(terms) = file.stake_terms() {
-            // With this salt, an operator can check the code from the address.
-            let (address, request) = create2::deploy(B256::ZERO, &terms.creation()?);
-            return Ok(Self { address, missing: Some(request) });
+            return Ok(Self::verifiable(&terms.creation()?));
         }
         let Some(eigenlayer) = &file.eigenlayer else {
             return Ok(Self::new(file, &init_code(TEAM_REGISTRY)?, &file.owner.abi_encode()));

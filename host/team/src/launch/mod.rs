@@ -1,7 +1,7 @@
 //! Checks a launch file against the chains, and derives the missing transactions.
 //!
 //! `state` reads a snapshot, from which `plan`, `admission` and `terms` derive the steps. `outcome` simulates them, and checks the result.
-//! `factory` and `constructor` prepare deployments, and `descriptor` writes the descriptor. `blocks` compares the cluster's
+//! `factory`, `stake` and `constructor` prepare deployments, and `descriptor` writes the descriptor. `blocks` compares the cluster's
 //! settings with the chain's block time. `rounds` waits for a Safe or a wallet, and `cost` estimates the gas.
 
 mod admission;
@@ -13,6 +13,7 @@ mod factory;
 mod outcome;
 mod plan;
 mod rounds;
+mod stake;
 mod state;
 mod terms;
 
@@ -34,7 +35,7 @@ pub(crate) use self::outcome::check_contract;
 use self::state::{Slashing, State};
 pub use crate::create2::FACTORY;
 use crate::lock::Contract;
-use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
+use crate::{Delivered, Delivery, LaunchFile, Lock, Step, Team, TeamError};
 
 /// How the code of an account with an EIP-7702 delegation begins.
 const DELEGATION_PREFIX: &str = "0xef0100";
@@ -176,7 +177,7 @@ async fn deliver(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<
     }
     let handed_over = team.hand_over(&format!("launch {}", team.file.id), steps, delivery).await?;
     if team.file.stake_terms().is_some() && handed_over.is_empty() {
-        let stake = snapshots::State::read(&team.chain, state.checker.address).await?;
+        let stake = snapshots::State::read(&team.source, state.registry()).await?;
         (team.progress)(&format!("# the first question can be answered {}", first_answer(&stake)));
     }
     if let Some(contract) = state.contract.as_ref().filter(|_| handed_over.is_empty()) {
@@ -187,6 +188,14 @@ async fn deliver(team: &Team, checked: &Checked, delivery: &Delivery) -> Result<
         }
     }
     Ok(handed_over)
+}
+
+fn checker_name(file: &LaunchFile) -> &'static str {
+    match file.registry_kind.has_tables() {
+        true => "checker",
+        false if file.has_follower() => "follower",
+        false => "registry",
+    }
 }
 
 fn first_answer(stake: &snapshots::State) -> String {
@@ -227,7 +236,7 @@ pub async fn launched(team: &Team) -> Result<Launched, TeamError> {
     let checker = state.checker.address;
     let service = service(team, &state)?;
     let cluster = check_contract(team, &[], service.service_manager, checker, false).await?;
-    Ok(Launched { service, checker, cluster })
+    Ok(Launched { service, checker, registry: state.registry(), cluster })
 }
 
 /// Refuses to launch a second AVS because the lock of the first is lost, and today's bytecode has other addresses.
@@ -239,7 +248,7 @@ async fn check_lock(team: &Team, lock: &Lock, state: &State) -> Result<(), TeamE
         // With tables, a descriptor names EigenLayer's registry.
         let own_registry = (!team.file.registry_kind.has_tables()).then_some(&state.checker);
         let named = [
-            (Contract::Checker, own_registry, descriptor.registry),
+            (Contract::Checker, own_registry, descriptor.verifier.unwrap_or(descriptor.registry)),
             (Contract::ServiceManager, state.contract.as_ref(), descriptor.service_manager),
         ];
         for (contract, located, address) in named {
@@ -313,11 +322,11 @@ fn report(team: &Team, state: &State) {
     if let Some(set) = &state.set {
         say(format!("registrar        {}", set.registrar.address));
     }
-    say(format!(
-        "{:<17}{}",
-        if team.file.registry_kind.has_tables() { "checker" } else { "registry" },
-        state.checker.address
-    ));
+    if let Some(home) = &state.home {
+        say(format!("registry         {}", home.registry.address));
+        say(format!("announcer        {}", home.announcer.address));
+    }
+    say(format!("{:<17}{}", checker_name(&team.file), state.checker.address));
     if let Some(contract) = &state.contract {
         say(format!("service manager  {}", contract.address));
     }

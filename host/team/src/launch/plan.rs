@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use alloy_primitives::address;
 use alloy_sol_types::SolCall;
-use eigenshift_chain::TransactionRequest;
 use eigenshift_chain::registry::slashing::NO_SLASHER;
 use eigenshift_chain::registry::snapshots::max_members;
-use eigenshift_types::{Address, Amount};
+use eigenshift_types::Address;
 
 use super::admission;
 use super::state::{SetState, Slashing, State};
@@ -36,16 +35,13 @@ pub(super) fn steps(file: &LaunchFile, state: &State, ejected: &BTreeSet<Address
         check_new(file, eigenlayer, set, state.checker.exists())?;
         steps = set_steps(file, eigenlayer, set);
     }
-    let checker_name = if file.registry_kind.has_tables() { "the checker" } else { "the registry" };
-    steps.extend(state.checker.step(checker_name, file.chain_id));
-    steps.extend(state.contract.as_ref().and_then(|contract| contract.step("the contract", file.chain_id)));
-    let balance = file.eigenlayer.as_ref().and_then(|eigenlayer| eigenlayer.refund_balance);
-    if let Some((balance, set)) = balance.zip(state.set.as_ref()).filter(|(balance, set)| balance.0 > set.funded) {
-        let value = balance.0 - set.funded;
-        let request = TransactionRequest { to: Some(state.checker.address), value, ..TransactionRequest::default() };
-        let what = format!("fund the registry's refunds with {}, which nobody can withdraw", Amount(value));
-        steps.push(Step { what, chain_id: file.chain_id, request });
+    if let Some(home) = &state.home {
+        steps.extend(home.registry.step("the registry", file.source_chain_id()));
+        steps.extend(home.announcer.step("the announcer", file.source_chain_id()));
     }
+    steps.extend(state.checker.step(&format!("the {}", super::checker_name(file)), file.chain_id));
+    steps.extend(state.contract.as_ref().and_then(|contract| contract.step("the contract", file.chain_id)));
+    steps.extend(state.funding.iter().cloned());
 
     let contract = state.contract.as_ref().map(|contract| contract.address);
     for &(entry, standing) in &state.operators {
@@ -131,7 +127,7 @@ fn check_new(file: &LaunchFile, eigenlayer: &EigenLayer, set: &SetState, has_che
         return Err(TeamError::TooManyMembers(max_members));
     }
     // Test networks release stake within minutes.
-    if is_new_registry && file.chain_id == ETHEREUM && max < MIN_DEALLOCATION_SECONDS {
+    if is_new_registry && eigenlayer.chain_id == ETHEREUM && max < MIN_DEALLOCATION_SECONDS {
         return Err(TeamError::ShortDeallocation { hours: max / 3600 });
     }
     let Some(tables) = &set.tables else { return Ok(()) };
@@ -212,7 +208,6 @@ fn create_set(avs: Address, eigenlayer: &EigenLayer, set: &SetState) -> Step {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::U256;
     use alloy_primitives::aliases::U96;
 
     use super::*;
@@ -245,12 +240,13 @@ mod tests {
                 destination: eigenlayer.verifier,
                 checker_verifier: None,
             }),
-            funded: U256::ZERO,
         });
         let standing = Standing { lacks_refunds: true, ..Standing::default() };
         State {
             set,
             checker: Deployment::new(file, &[2], &[]),
+            home: None,
+            funding: Vec::new(),
             contract: Some(Deployment::new(file, &[3], &[])),
             operators: file.operators.iter().map(|entry| (*entry, standing)).collect(),
             without_factory: Vec::new(),

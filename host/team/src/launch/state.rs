@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_artifact::Artifact;
-use eigenshift_chain::registry::snapshots::abi::refundedCall;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionRequest};
 use eigenshift_env::files::file_error;
 use eigenshift_types::{Address, B256, U256};
@@ -12,13 +11,14 @@ use eigenshift_types::{Address, B256, U256};
 use super::admission::Standing;
 use super::constructor::{self, Words};
 use super::factory::Deployment;
+use super::stake::{self, Home};
 use crate::calls as abi;
 use crate::create2::FACTORY;
 use crate::file::{EigenLayer, Operator};
 use crate::lock::Contract;
 use crate::simulation::try_read;
 use crate::team::read;
-use crate::{Lock, Team, TeamError};
+use crate::{Lock, Step, Team, TeamError};
 
 sol! {
     // The table checkers.
@@ -33,6 +33,10 @@ pub(super) struct State {
     /// `None` for `operator-registry`.
     pub(super) set: Option<SetState>,
     pub(super) checker: Deployment,
+    /// Only if the checker is a follower.
+    pub(super) home: Option<Home>,
+    /// The transfers that a stake registry's refunds lack.
+    pub(super) funding: Vec<Step>,
     /// `None` if the launch file names none.
     pub(super) contract: Option<Deployment>,
     /// What `contract` is compiled from. `None` if that is not the launch file's present artifact.
@@ -81,8 +85,6 @@ pub(super) struct SetState {
     pub(super) members: usize,
     /// `None` for `stake-registry`.
     pub(super) tables: Option<TableState>,
-    /// All that a `StakeRegistry` has received for refunds, in wei.
-    pub(super) funded: U256,
 }
 
 #[derive(Clone, Debug)]
@@ -99,7 +101,14 @@ impl State {
     pub(super) async fn read(team: &Team, lock: &Lock) -> Result<Self, TeamError> {
         let file = &team.file;
         let mut kept = Vec::new();
-        let checker = locate(&team.chain, lock, Contract::Checker, Deployment::checker(file)?, &mut kept).await?;
+        let derived = Deployment::checker(file)?;
+        let (checker, home) = if file.has_follower() {
+            let (follower, home) = stake::locate_follower(team, lock, derived, &mut kept).await?;
+            (follower, Some(home))
+        } else {
+            (locate(&team.chain, lock, Contract::Checker, derived, &mut kept).await?, None)
+        };
+        let funding = stake::funding_steps(team, checker.address, home.as_ref()).await?;
         let (contract, artifact) = locate_contract(team, lock, checker.address, &mut kept).await?;
         let has_fees = artifact.as_ref().is_some_and(|artifact| artifact.abi.function("setRefundable").is_some());
         let set = match &file.eigenlayer {
@@ -121,7 +130,7 @@ impl State {
                 without_factory.push(chain.chain_id());
             }
         }
-        Ok(Self { set, checker, contract, artifact, operators, without_factory, kept })
+        Ok(Self { set, checker, home, funding, contract, artifact, operators, without_factory, kept })
     }
 
     /// Returns the contracts that are still to be deployed.
@@ -138,6 +147,11 @@ impl State {
             .collect()
     }
 
+    /// Returns the `StakeRegistry` of a follower, or else the checker.
+    pub(super) fn registry(&self) -> Address {
+        self.home.as_ref().map_or(&self.checker, |home| &home.registry).address
+    }
+
     /// Returns the contract that decides who may register.
     pub(super) fn allowlist(&self) -> &Deployment {
         self.set.as_ref().map_or(&self.checker, |set| &set.registrar)
@@ -145,7 +159,7 @@ impl State {
 }
 
 /// Returns the newest of the lock's addresses for a contract that has code.
-async fn recorded(chain: &EthereumChain, lock: &Lock, contract: Contract) -> Result<Option<Address>, Error> {
+pub(super) async fn recorded(chain: &EthereumChain, lock: &Lock, contract: Contract) -> Result<Option<Address>, Error> {
     for address in lock.candidates(contract) {
         if chain.has_code(address).await? {
             return Ok(Some(address));
@@ -155,7 +169,7 @@ async fn recorded(chain: &EthereumChain, lock: &Lock, contract: Contract) -> Res
 }
 
 /// Prefers a recorded address that has code.
-async fn locate(
+pub(super) async fn locate(
     chain: &EthereumChain,
     lock: &Lock,
     contract: Contract,
@@ -260,11 +274,6 @@ impl SetState {
         let mut members =
             BTreeSet::from_iter(read(source, allocations, &abi::getMembersCall { set: set() }, at).await?);
         members.extend(team.file.operators.iter().map(|entry| entry.address));
-        let mut funded = U256::ZERO;
-        if tables.is_none() {
-            let refunded = try_read(source, checker.address, &refundedCall {}, at).await?.unwrap_or_default();
-            funded = source.balance_at(checker.address, at).await?.saturating_add(U256::from(refunded));
-        }
         let has_metadata = strategies.is_some() || has_metadata(source, allocations, avs, &slashing).await?;
         Ok(Self {
             allocations,
@@ -281,7 +290,6 @@ impl SetState {
             deallocation_blocks: read(source, allocations, &abi::DEALLOCATION_DELAYCall {}, at).await?,
             members: members.len(),
             tables,
-            funded,
         })
     }
 }

@@ -8,6 +8,7 @@ use eigenshift_chain::registry::snapshots::{MAX_ENROLMENTS, State};
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry, U256};
 
+use super::replica::{self, Replica};
 use super::snapshot::{Snapshot, newest_time};
 use super::weights::{Margin, margin};
 use super::{RosterError, deregister};
@@ -22,7 +23,7 @@ pub struct Ejection {
     pub operators: BTreeSet<Address>,
     /// Accounts that lose their refunds, besides the operators' senders in the launch file.
     pub senders: BTreeSet<Address>,
-    /// Whether to wait for the next operator table, which can take days.
+    /// Whether to wait for a bridge, for finality, and for the next operator table, which can take days.
     pub wait: bool,
 }
 
@@ -39,6 +40,10 @@ pub enum Phase {
     TableUnreadable,
     /// The newest table is without them, and the transaction that notes it is handed over.
     Noting,
+    /// The stake registry is refreshed, but its follower has not adopted that snapshot.
+    Bridging,
+    /// Their signatures count for no new question on the AVS's chain, but a mirror does not match the registry.
+    Mirroring,
     /// Their signatures count for no new question.
     Finished,
 }
@@ -63,6 +68,14 @@ impl Phase {
             }
             Self::Noting => {
                 "phase 3 of 3, noting the new table: any account may execute the transaction. Then run this command again"
+            }
+            Self::Bridging => {
+                "last phase, bringing the change to the AVS's chain: until then the signature counts there. That takes minutes while a \
+                 node runs. Run this command again, or add --wait"
+            }
+            Self::Mirroring => {
+                "last phase, mirrors: the signature counts for no new question on the AVS's chain, but may at the mirrors above. Do what \
+                 their lines say, and run this command again"
             }
             Self::Finished => {
                 "the ejection is finished: the signature counts only for questions that were asked before"
@@ -107,10 +120,39 @@ pub async fn eject(team: &Team, ejection: &Ejection, delivery: &Delivery) -> Res
             "the set is reused: its key counts at the earlier contract until you also eject it with that launch file",
         );
     }
-    if let Some(state) = &snapshot.stake {
-        return refresh(team, state, &ejection.operators, delivery).await;
+    let phase = match &snapshot.stake {
+        Some(state) => refresh(team, state, &ejection.operators, delivery).await?,
+        None => end_signing(Snapshot::take(team, &lock).await?, &lock, ejection, delivery).await?,
+    };
+    if phase != Phase::Finished {
+        return Ok(phase);
     }
-    end_signing(snapshot, &lock, ejection, delivery).await
+    if team.file.has_follower() && Replica::of_avs(&snapshot).update(delivery, ejection.wait).await?.0.is_some() {
+        return Ok(Phase::Bridging);
+    }
+    update_mirrors(&snapshot, &lock, delivery, ejection.wait).await
+}
+
+/// Hands over the transactions of only one chain's mirrors, because another batch would replace that file.
+async fn update_mirrors(
+    home: &Snapshot<'_>,
+    lock: &Lock,
+    delivery: &Delivery,
+    wait: bool,
+) -> Result<Phase, RosterError> {
+    let mut phase = Phase::Finished;
+    let mut delivered = Delivered::Mined;
+    for mirror in replica::recorded(home, lock).await? {
+        let mut lag = mirror.gap().await?.lag;
+        if let Some(replica) = mirror.replica.as_ref().filter(|_| lag.is_some() && delivered == Delivered::Mined) {
+            (lag, delivered) = replica.update(delivery, wait).await?;
+        }
+        if let Some(lag) = lag {
+            (home.team.progress)(&format!("the mirror on chain {} is unfinished: {lag}", mirror.chain_id));
+            phase = Phase::Mirroring;
+        }
+    }
+    Ok(phase)
 }
 
 /// Never shares a Safe's batch with the removal, which a colluder could then revert by registering without an enrolment.
@@ -120,7 +162,7 @@ async fn refresh(
     operators: &BTreeSet<Address>,
     delivery: &Delivery,
 ) -> Result<Phase, RosterError> {
-    let chain = &team.chain;
+    let chain = &team.source;
     if !is_any_counted(chain, state, operators).await? {
         return Ok(Phase::Finished);
     }
@@ -162,7 +204,7 @@ async fn check(snapshot: &Snapshot<'_>, lock: &Lock, operators: &BTreeSet<Addres
     if let Some(state) = &snapshot.stake {
         // Stake that is warming up answers nothing.
         for (operator, stakes) in &mut weights {
-            let standing = state.standing(&team.chain, *operator).await?;
+            let standing = state.standing(&team.source, *operator).await?;
             *stakes = vec![standing.slashable.min(standing.counted).into()];
         }
     }

@@ -1,15 +1,17 @@
-//! Admits and ejects operators.
+//! Admits and ejects operators, and takes such changes to other chains.
 
 mod allow;
 mod deregister;
 mod eject;
 mod error;
+pub(crate) mod replica;
 pub(crate) mod snapshot;
 pub(crate) mod weights;
 
 pub use allow::{Admission, allow};
 pub use eject::{Ejection, Phase, eject};
 pub use error::RosterError;
+pub use replica::{Gap, Lag};
 
 /// Formats a time span for a person, rounded down.
 #[must_use]

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use alloy_sol_types::SolCall;
 use eigenshift_bls::Curve;
+use eigenshift_chain::registry::follower::abi::{isRegisteredCall, termsCall};
 use eigenshift_chain::registry::snapshots::State;
 use eigenshift_chain::registry::snapshots::abi::standingCall;
 use eigenshift_chain::registry::table::{self, Table};
@@ -117,10 +118,18 @@ impl<'a> Snapshot<'a> {
             }
             snapshot.set = Some(set);
         } else if team.file.eigenlayer.is_some() {
-            let state = State::read(&team.chain, checker).await?;
+            let follower = team.file.has_follower().then_some(checker);
+            let registry = match follower {
+                Some(_) => {
+                    deployed(&team.source, Some(snapshot.on_chain(checker, &termsCall {}).await?.registry)).await?
+                }
+                None => checker,
+            };
+            let set = StakeSet { registry, follower, avs: team.file.owner, id: 0 };
+            let state = State::of(&team.source, &team.chain, set).await?;
             let terms = &state.terms;
             snapshot.set = Some(SetContracts {
-                contracts: StakeSet { registry: checker, avs: terms.avs, id: terms.operatorSetId }.contracts(),
+                contracts: StakeSet { avs: terms.avs, id: terms.operatorSetId, ..set }.contracts(),
                 registrar: deployed(&team.source, lock.registrar).await?,
                 allocation_manager: terms.allocationManager,
                 key_registrar: terms.keyRegistrar,
@@ -157,7 +166,8 @@ impl<'a> Snapshot<'a> {
         match self.set {
             None => Registry::OperatorRegistry(self.checker),
             Some(SetContracts { contracts: TableRegistry { registry, avs, id, .. }, calculator: None, .. }) => {
-                Registry::StakeRegistry(StakeSet { registry, avs, id })
+                let follower = self.team.file.has_follower().then_some(self.checker);
+                Registry::StakeRegistry(StakeSet { registry, follower, avs, id })
             }
             Some(set) if self.team.file.registry_kind.is_ecdsa() => Registry::EcdsaOperatorSet(set.contracts),
             Some(set) => Registry::OperatorSet(set.contracts),
@@ -247,7 +257,7 @@ impl<'a> Snapshot<'a> {
         let Some(calculator) = set.calculator else {
             let mut weights = Weights::new();
             for operator in members.into_iter().take(MAX_OPERATORS) {
-                let standing = self.on_chain(self.checker, &standingCall { operator }).await?;
+                let standing = self.on_source(set.contracts.registry, &standingCall { operator }).await?;
                 weights.insert(operator, vec![Stake::from(standing.slashable.to::<u128>())]);
             }
             return Ok(weights);
@@ -267,10 +277,13 @@ impl<'a> Snapshot<'a> {
         Ok(weights)
     }
 
-    /// Whether an operator has stake in the newest snapshot of a `StakeRegistry`. `None` for other kinds.
+    /// Whether an operator has stake in the newest snapshot of a `StakeRegistry`, or of its follower. `None` for other kinds.
     pub(crate) async fn is_counted(&self, operator: Address) -> Result<Option<bool>, Error> {
         let Some(state) = &self.stake else { return Ok(None) };
-        Ok(Some(state.standing(&self.team.chain, operator).await?.counted > 0))
+        if state.follower.is_some() && self.on_chain(self.checker, &isRegisteredCall { operator }).await? {
+            return Ok(Some(true));
+        }
+        Ok(Some(state.standing(&self.team.source, operator).await?.counted > 0))
     }
 
     pub(crate) async fn newest(&self, set: &TableRegistry) -> Result<Newest, Error> {

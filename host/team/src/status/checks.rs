@@ -1,6 +1,5 @@
 //! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
 
-use eigenshift_chain::registry::snapshots::Problem;
 use eigenshift_engine::logic::observed::max_value_bytes;
 use eigenshift_service::confirmations::outlast_window;
 use eigenshift_service::diagnosis::{describe_counts, enumerate};
@@ -9,14 +8,11 @@ use serde::Serialize;
 
 use super::blocks::{block_counts, history};
 use super::control::{admins, contract_owner, owner, timelock};
-use super::facts::{Facts, OperatorFacts, QuestionFacts, TableFacts};
+use super::facts::{Facts, OperatorFacts, QuestionFacts};
 use super::schema::SchemaFacts;
 use super::shared_state::{state_copies, state_lag, state_signers};
-use crate::operators::rough_duration;
+use super::stake::{ejected, mirrors, stake, table};
 use crate::operators::weights::{Margin, Weights, margin, reach};
-
-/// A table is nearly stale in the last eighth of its life. With nine days and weekly tables, the next one is then most of a day late.
-const NEARLY_STALE_DIVISOR: u64 = 8;
 
 /// The most that a question's encoding adds to its request: six fields, two offsets and a length.
 const QUESTION_OVERHEAD_BYTES: usize = 9 * 32;
@@ -100,6 +96,7 @@ checklist! {
     "operators" => operators,
     "stake" => stake,
     "table" => table,
+    "mirrors" => mirrors,
     "ejected" => ejected,
     "descriptor" => descriptor,
     "publishers" => publishers,
@@ -121,7 +118,7 @@ checklist! {
 }
 
 /// Lists the operators that `selects` accepts. `None` if there is none.
-fn those(facts: &Facts, selects: impl Fn(&OperatorFacts) -> bool) -> Option<String> {
+pub(super) fn those(facts: &Facts, selects: impl Fn(&OperatorFacts) -> bool) -> Option<String> {
     let selected = facts.operators.iter().filter(|operator| selects(operator));
     let names: Vec<String> = selected.map(|operator| operator.address.to_string()).collect();
     (!names.is_empty()).then(|| enumerate(&names))
@@ -267,87 +264,6 @@ fn operators(facts: &Facts) -> Outcome {
         ),
         Margin::OneFailure => ok("the others meet the thresholds while any one is down"),
     }
-}
-
-fn stake(facts: &Facts) -> Outcome {
-    const FIX: &str = "see docs/reference/stake-registry.md";
-    let Some(state) = &facts.stake else { return ok("not needed with this registry") };
-    let problems = state.problems();
-    let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    if problems.iter().any(Problem::stops_questions) {
-        return failure(text, FIX);
-    }
-    if !problems.is_empty() {
-        return warning(text, FIX);
-    }
-    let has_stake = |operator: &OperatorFacts| operator.weights.iter().any(|weight| !weight.get().is_zero());
-    match those(facts, |operator| has_stake(operator) && operator.is_in_table == Some(false)) {
-        Some(names) => unchecked(format!("the stake of {names} does not count yet"), "look again after the warm-up"),
-        None => ok("the registry is fresh, and can refund its refreshes"),
-    }
-}
-
-fn table(facts: &Facts) -> Outcome {
-    const TRANSPORT: &str = "ask Eigen Labs why no table arrives, and check that the calculator answers";
-    if !facts.registry_kind.has_tables() {
-        return ok("not needed with this registry");
-    }
-    let Some(TableFacts { age_seconds, staleness_seconds, is_disabled, .. }) = facts.table else {
-        return failure(
-            "the verifier has no table with operators",
-            "let operators register, and wait for the next table",
-        );
-    };
-    if is_disabled {
-        return failure("EigenLayer has disabled the newest table", "wait for the next table");
-    }
-    if staleness_seconds == 0 {
-        return warning(
-            "tables never go stale, so withdrawn stake can sign",
-            "set `maxStalenessPeriod` with `setOperatorSetConfig`",
-        );
-    }
-    let Some(left) = staleness_seconds.checked_sub(age_seconds) else {
-        return failure("the newest table is stale, so every answer reverts", TRANSPORT);
-    };
-    let text = format!("the newest table goes stale in {}", rough_duration(left));
-    if left < staleness_seconds / NEARLY_STALE_DIVISOR { warning(text, TRANSPORT) } else { ok(text) }
-}
-
-fn ejected(facts: &Facts) -> Outcome {
-    const EJECT: &str = "run `eigenshift team eject` for them again";
-    if let Some(names) = those(facts, |operator| operator.is_ejected && (operator.is_allowed || operator.is_registered))
-    {
-        return failure(format!("still allowed or registered: {names}"), EJECT);
-    }
-    if let Some(names) = those(facts, |operator| operator.is_ejected && operator.is_in_table == Some(true)) {
-        if facts.stake.is_some() {
-            return failure(format!("still in the newest snapshot, and able to sign: {names}"), EJECT);
-        }
-        return warning(
-            format!("still in the newest table, and able to sign: {names}"),
-            format!("after the next table, {EJECT}"),
-        );
-    }
-    if let Some(table) = facts.table {
-        if let Some(names) = those(facts, |operator| operator.is_ejected && operator.is_in_table.is_none()) {
-            return unchecked(
-                format!("the newest table may still have {names}"),
-                "give an archive endpoint as --source-rpc",
-            );
-        }
-        // `AvsBase` notes the table with each question.
-        if !table.is_noted
-            && !facts.contract.has_base
-            && let Some(names) = those(facts, |operator| operator.is_ejected)
-        {
-            return warning(
-                format!("the checker has not noted the newest table, and may accept an older one with {names}"),
-                EJECT,
-            );
-        }
-    }
-    ok("no ejected operator can sign a new question")
 }
 
 fn descriptor(facts: &Facts) -> Outcome {

@@ -22,11 +22,12 @@ use eigenshift_types::{Address, B256, Quorums, Service};
 
 use super::cluster::{self, Replies};
 use super::facts::{
-    ClusterSettings, ContractFacts, DescriptorFacts, Facts, OperatorFacts, Owner, OwnerKind, Publishers, QuestionFacts,
-    StateFacts, TableFacts,
+    ClusterSettings, ContractFacts, DescriptorFacts, Facts, MirrorFacts, OperatorFacts, Owner, OwnerKind, Publishers,
+    QuestionFacts, StateFacts, TableFacts,
 };
 use crate::abi::Fees;
 use crate::calls as abi;
+use crate::operators::replica;
 use crate::operators::snapshot::{Newest, Snapshot, probe};
 use crate::{Lock, Team, TeamError, launch};
 
@@ -76,6 +77,11 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
             timelocks.insert(admin, delay);
         }
     }
+    let mut mirrors = Vec::new();
+    for mirror in replica::recorded(&snapshot, &lock).await? {
+        let gap = mirror.gap().await?;
+        mirrors.push(MirrorFacts { chain_id: printable(&mirror.chain_id), checker: mirror.checker, gap });
+    }
     let binding = snapshot.binding().await?;
     let delay = answer_delay_ms(&team.chain, file.chain_id, settings.confirmations, binding, snapshot.block_time);
     Ok(Facts {
@@ -97,6 +103,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         margin_gaps: forecast.gaps.iter().map(ToString::to_string).collect(),
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
         stake: snapshot.stake.clone(),
+        mirrors,
         operators,
         events_only: file.events_only,
         publishers: Publishers { accounts: accounts(&file.publishers), threshold: file.publisher_threshold() },
@@ -263,7 +270,7 @@ fn differences(snapshot: &Snapshot<'_>, descriptor: &Descriptor) -> Vec<&'static
         ("service-manager", descriptor.service_manager == snapshot.service_manager),
         ("registry", descriptor.registry == snapshot.registry().address()),
         ("registry-kind", descriptor.registry_kind == file.registry_kind),
-        ("verifier", descriptor.verifier == snapshot.registry().tables().map(|set| set.verifier)),
+        ("verifier", descriptor.verifier == snapshot.registry().verifier()),
         ("operator-set", descriptor.operator_set == set.map_or(0, |set| set.id)),
         ("eigenlayer-avs", set.is_none_or(|set| set.avs == avs)),
         ("events-only", descriptor.events_only == file.events_only),

@@ -12,6 +12,7 @@ use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
 
 use super::schema::SchemaFacts;
+use crate::operators::Gap;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Facts {
@@ -25,7 +26,7 @@ pub struct Facts {
     pub unfinished: Vec<String>,
     pub owner: Owner,
     pub registrar: Option<Address>,
-    /// The table checker, or this project's registry.
+    /// The table checker, this project's registry, or its follower.
     pub checker: Address,
     pub contract: ContractFacts,
     pub questions: QuestionFacts,
@@ -46,6 +47,8 @@ pub struct Facts {
     pub table: Option<TableFacts>,
     /// Only for `stake-registry`.
     pub stake: Option<snapshots::State>,
+    /// One for each chain that the lock records.
+    pub mirrors: Vec<MirrorFacts>,
     /// Those in the launch file, the lock, the registry or the newest table.
     pub operators: Vec<OperatorFacts>,
     /// As in the launch file.
@@ -61,6 +64,14 @@ pub struct Facts {
     pub member_problems: Vec<String>,
     /// Why an earlier version is active, if a member reports an automatic rollback.
     pub rollback: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorFacts {
+    pub chain_id: String,
+    pub checker: Address,
+    #[serde(flatten)]
+    pub gap: Gap,
 }
 
 #[derive(Clone, Debug, Serialize)]

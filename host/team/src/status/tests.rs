@@ -7,6 +7,7 @@ use eigenshift_types::{Address, B256, NodeId, Quorums, RegistryKind, Stake};
 use super::Verdict::{CheckYourself, Failure, Warning};
 use super::cluster::{copies, majority};
 use super::*;
+use crate::operators::{Gap, Lag};
 
 const DAY: u64 = 86_400;
 const SAFE: OwnerKind = OwnerKind::Safe { threshold: 2, signers: 3 };
@@ -90,6 +91,7 @@ fn ready() -> Facts {
         },
         state: None,
         stake: None,
+        mirrors: Vec::new(),
         slashing: Vec::new(),
         table: Some(TableFacts {
             time: 1,
@@ -122,6 +124,12 @@ fn table(facts: &mut Facts) -> &mut TableFacts {
 
 fn settings(facts: &mut Facts) -> &mut ClusterSettings {
     facts.settings.as_mut().unwrap()
+}
+
+fn mirror(facts: &mut Facts, lag: Option<Lag>, days_left: u64) -> &mut Gap {
+    let gap = Gap { lag, seconds_left: Some(days_left * DAY), ..Gap::default() };
+    facts.mirrors.push(MirrorFacts { chain_id: "10".to_owned(), checker: account(70), gap });
+    &mut facts.mirrors[0].gap
 }
 
 fn running(facts: &mut Facts) -> &mut Cluster {
@@ -168,6 +176,12 @@ type Case = (fn(&mut Facts), &'static [(&'static str, Verdict)]);
 
 const CASES: &[Case] = &[
     (|_| {}, &[]),
+    (|f| _ = mirror(f, None, 3), &[]),
+    (|f| _ = mirror(f, None, 2), &[("mirrors", Warning)]),
+    (|f| _ = mirror(f, None, 0), &[("mirrors", Failure)]),
+    (|f| mirror(f, None, 9).is_former_copy = true, &[("mirrors", Warning)]),
+    (|f| _ = mirror(f, Some(Lag::NoEndpoint), 9), &[("mirrors", Warning), ("ejected", Warning)]),
+    (|f| _ = mirror(f, Some(Lag::Outdated), 9), &[("mirrors", Failure), ("ejected", Warning)]),
     (|f| f.rollback = Some("it panics".to_owned()), &[("rollback", Warning)]),
     (|f| f.unfinished.push("allow an operator".to_owned()), &[("launch", Failure)]),
     (|f| f.owner.chains[0].1 = OwnerKind::Key, &[("owner", Warning)]),

@@ -206,7 +206,7 @@ async fn describe(
         service_manager: snapshot.service_manager,
         registry: registry.address(),
         registry_kind: file.registry_kind,
-        verifier: registry.tables().map(|set| set.verifier),
+        verifier: registry.verifier(),
         operator_set: set.map_or(0, |set| set.id),
         eigenlayer_avs: set.map(|set| set.avs),
         events_only: file.events_only,

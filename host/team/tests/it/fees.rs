@@ -28,7 +28,8 @@ fn the_manual_lists_each_chain_with_its_defaults() {
         let registries = match network.registries {
             Registries::All => "all",
             Registries::CoreOnly => "all but operator sets",
-            Registries::VerifiersOnly => "`operator-registry`, and operator sets with `source-rpc`",
+            Registries::VerifiersOnly => "`operator-registry`; with `source-rpc`, `stake-registry` and operator sets",
+            Registries::Bridged => "`operator-registry`; with `source-rpc`, `stake-registry`",
             Registries::Own => "`operator-registry`",
             Registries::None => return format!("| {} | none | | | | | | |\n", network.name),
         };
