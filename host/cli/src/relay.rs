@@ -98,9 +98,10 @@ async fn serve(config: Config) -> Result<(), CliError> {
         None => TypeSource::Members(Box::new(Members::of(&descriptor))),
     };
     let env = Env::real();
-    let relay = block_in_place(|| {
-        Relay::open(env.clone(), config, descriptor.chain_id, descriptor.service_manager, descriptor.registry)
-    })?;
+    let follower = descriptor.verifier.filter(|_| !descriptor.registry_kind.has_tables());
+    let registry = follower.unwrap_or(descriptor.registry);
+    let relay =
+        block_in_place(|| Relay::open(env.clone(), config, descriptor.chain_id, descriptor.service_manager, registry))?;
     let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let stop = CancellationToken::new();
     let signalled = stop.clone();

@@ -55,7 +55,7 @@ pub struct Home {
     pub env: Env,
     pub chain: Arc<dyn Chain>,
     pub contract: Address,
-    /// The descriptor's `registry`. For an operator set, it may be on another chain.
+    /// The descriptor's `registry`, or its follower on the home chain. That of operator tables may be on another chain.
     pub registry: Address,
     /// For `EthereumChain::connect`. It has the proxies.
     pub options: EthereumOptions,
@@ -86,5 +86,10 @@ pub trait Destination: Send {
     /// removes the verdict, the answer is read again after that call.
     fn has_verdict(&self, _index: u32) -> bool {
         false
+    }
+
+    /// What holds up some answers while others go on. It is logged and shown like a [`Failure`].
+    fn problem(&self) -> Option<String> {
+        None
     }
 }

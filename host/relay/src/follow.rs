@@ -112,7 +112,11 @@ impl Follower {
                 self.cursor.failure = Some(why);
             } else {
                 self.failures = 0;
-                self.cursor.failure = None;
+                let problem = self.destination.as_ref().and_then(|found| found.problem()).map(|why| printable(&why));
+                if let Some(why) = problem.as_ref().filter(|_| self.cursor.failure.is_none()) {
+                    tracing::warn!("{why}");
+                }
+                self.cursor.failure = problem;
             }
             if let Some(finished) = self.answers.finished() {
                 self.cursor.next = self.cursor.next.max(finished);

@@ -14,7 +14,7 @@
 //! # Guarantees
 //! - A cursor passes an answer only after the answer has arrived, or together with a record of why it never will.
 //! - Every block that a cursor passes has been checked against its bloom filter and, if that matches, against its receipts.
-//! - Each destination gets the answers in chain order, and none from a block that is not finalized.
+//! - No destination gets an answer from a block that is not finalized. A webhook gets them in chain order.
 //! - Each destination has its own task, reader and cursor, so that it cannot delay another. Its memory is bounded.
 //! - No error, log line or cursor holds a secret or a webhook's URL.
 //!

@@ -3,9 +3,12 @@
 //! Each round judges answers at the destination's newest block, and sends the first undelivered ones. A verdict becomes an outcome when
 //! its block is finalized. A reorg removes the verdicts of its blocks, so a later round resends. Only the contract keeps a hook from running twice.
 
+mod bridge;
+mod parked;
 mod proof;
 mod reverts;
 mod sender;
+mod snapshots;
 mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +18,19 @@ use std::time::Duration;
 use alloy_sol_types::{SolCall, SolError, SolEvent, SolType};
 use async_trait::async_trait;
 use eigenshift_chain::calls::try_call;
+use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::networks::Network;
+use eigenshift_chain::registry::follower::abi::announcerCall;
+use eigenshift_chain::registry::history::History;
 use eigenshift_chain::revert::explain;
-use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, Receipt, TransactionRequest};
-use eigenshift_env::Env;
+use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, Header, Receipt, TransactionRequest};
 use eigenshift_env::files::file_error;
 use eigenshift_keys::KeyError;
 use eigenshift_keys::password::Password;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, TableRegistry, U256, keccak256};
 
+use self::bridge::{Bridge, Need};
+use self::parked::Parked;
 use self::proof::Form;
 use self::reverts::Reverts;
 use self::sender::{Sender, Turn};
@@ -37,9 +44,9 @@ const MAX_DELIVERY_GAS: u64 = 15_000_000;
 const MAX_CALLDATA_BYTES: usize = 120 * 1024;
 /// The most answers that one round reads, and so that one transaction has.
 const MAX_ROUND_ANSWERS: usize = 256;
-/// How far the relay searches back for the first snapshot after an answer's block.
-const MAX_SNAPSHOT_READS: usize = 64;
-const NOTE_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the relay notes a table, or looks after a follower.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(60);
+const DEVELOPMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 mod abi {
     alloy_sol_types::sol! {
@@ -65,6 +72,7 @@ mod abi {
 
         // The checkers, and EigenLayer's verifiers.
         function snapshotAt(uint32 homeBlock) returns (uint32);
+        function posted(uint32 snapshot) returns (bytes32 contents, uint40 validUntil);
         function hasStake(uint32 snapshot, uint256[2][] keys) returns (bool[]);
         function verifier() returns (address);
         function avs() returns (address);
@@ -89,11 +97,9 @@ pub(crate) enum MirrorError {
     OtherHome { chain_id: U256, avs: Address },
     #[error("the mirror's chain lacks the operator table of time {0}: wait until EigenLayer transports it")]
     NoTable(u32),
-    #[error("the mirror lacks the operators of home block {0}: the AVS's team must run `eigenshift team mirror` again")]
-    NoSnapshot(u32),
 }
 
-/// Why a mirror never accepts an answer.
+/// Why a mirror does not accept an answer.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("the home contract has logged no certificate")]
@@ -103,6 +109,9 @@ enum Refusal {
     /// Holds for every answer of the call, whatever its proof. Only the mirror decides, because not all mirrors check.
     #[error("its question's deadline has passed")]
     Expired,
+    /// Holds for every answer of the call. They wait for a snapshot until their deadline.
+    #[error("the mirror lacked the operators of home block {0} until its question's deadline")]
+    NoSnapshot(u32),
     #[error("the mirror refuses it: {}", explain(.0))]
     Reverted(Bytes),
     #[error(transparent)]
@@ -142,23 +151,35 @@ where
 }
 
 pub(crate) struct Mirror {
-    env: Env,
+    home: Home,
     chain: EthereumChain,
     address: Address,
     checker: Address,
-    /// EigenLayer's verifier, and the operator set. `None` if the checker is a `RegistryCopy`.
+    /// EigenLayer's verifier, and the operator set. `None` if the checker has snapshots.
     tables: Option<(Address, abi::OperatorSet)>,
+    /// Only for a `FollowerRegistry`.
+    bridge: Option<Bridge>,
+    /// Why the last upkeep of the follower has failed.
+    bridge_error: Option<Error>,
+    /// Whether the checker is a `RegistryCopy` of release 0.6, whose proofs begin with the snapshot's number.
+    is_former_copy: bool,
+    /// Of the home's registry.
+    history: History,
+    parked: Parked,
     form: Form,
     /// Only for [`Form::Bn254Table`].
     witnesses: Option<Witnesses>,
     first_index: u32,
     sender: Sender,
     reverts: Reverts,
+    /// The first answer of the last transaction.
+    sent_index: Option<u32>,
     verdicts: Verdicts,
-    /// The head of the current round.
+    /// The head of the current round, and its timestamp.
     judged_at: BlockRef,
+    chain_time: u64,
     /// Monotonic time.
-    next_note: Duration,
+    next_upkeep: Duration,
 }
 
 async fn read<C: SolCall>(chain: &dyn Chain, to: Address, call: C, at: B256) -> Result<C::Return, MirrorError> {
@@ -182,7 +203,7 @@ impl Mirror {
         let mut tables = None;
         let mut form = Form::Registry;
         let mut witnesses = None;
-        if try_call(&chain, checker, abi::snapshotAtCall { homeBlock: 0 }, at).await?.is_none() {
+        if try_call(&chain, checker, abi::snapshotAtCall { homeBlock: u32::MAX }, at).await?.is_none() {
             let avs = read(&chain, checker, abi::avsCall {}, at).await?;
             let id = read(&chain, checker, abi::operatorSetIdCall {}, at).await?;
             let verifier = read(&chain, checker, abi::verifierCall {}, at).await?;
@@ -201,8 +222,15 @@ impl Mirror {
         };
         let wallet = tokio::task::block_in_place(|| eigenshift_keys::account(&config.key, password))?;
         let max_fee_per_gas = Network::of(chain.chain_id()).max_fee_per_gas.into();
+        let is_follower = try_call(&chain, checker, announcerCall {}, at).await?.is_some();
+        let is_copy = try_call(&chain, checker, abi::postedCall { snapshot: 0 }, at).await?.is_some();
         Ok(Self {
-            env: home.env.clone(),
+            home: home.clone(),
+            bridge: is_follower.then(|| Bridge::new(Arc::clone(&home.chain), checker, wallet.clone())),
+            bridge_error: None,
+            is_former_copy: tables.is_none() && !is_follower && !is_copy,
+            history: History::default(),
+            parked: Parked::default(),
             chain,
             address,
             checker,
@@ -212,15 +240,19 @@ impl Mirror {
             first_index: found.firstIndex,
             sender: Sender::new(wallet, max_fee_per_gas),
             reverts: Reverts::default(),
+            sent_index: None,
             verdicts: BTreeMap::new(),
             judged_at,
-            next_note: Duration::ZERO,
+            chain_time: 0,
+            next_upkeep: Duration::ZERO,
         })
     }
 
     async fn round(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, MirrorError> {
-        let now = self.env.clock.monotonic();
-        if answers.is_empty() && now < self.next_note {
+        let now = self.home.env.clock.monotonic();
+        let open: BTreeSet<u32> = answers.iter().map(|answer| answer.index).collect();
+        self.parked.retain(|index| open.contains(&index) && !self.verdicts.contains_key(&index));
+        if answers.is_empty() && now < self.next_upkeep {
             return Ok(Vec::new());
         }
         // Read first: the check below then proves that the verdicts are on the finalized chain.
@@ -228,7 +260,7 @@ impl Mirror {
             Err(Error::NotFinalized) => 0,
             header => header?.block.number,
         };
-        let head = self.chain.head().await?.block;
+        let Header { block: head, timestamp, .. } = self.chain.head().await?;
         let chain = &self.chain;
         remove_orphans(&mut self.verdicts, move |block| chain.is_canonical(block)).await?;
         let lacks_content = answers.iter().any(|answer| answer.is_released && !self.has_verdict(answer.index));
@@ -236,7 +268,7 @@ impl Mirror {
             return Ok(Vec::new());
         }
         self.judged_at = head;
-        let open: BTreeSet<u32> = answers.iter().map(|answer| answer.index).collect();
+        self.chain_time = timestamp;
         self.verdicts.retain(|index, _| open.contains(index));
         let outcomes: Vec<Outcome> = answers
             .iter()
@@ -249,17 +281,15 @@ impl Mirror {
 
         let Turn::Send(mined) = self.sender.turn(&self.chain, head.number, now).await? else { return Ok(outcomes) };
         if let Some(receipt) = mined {
-            self.record(&receipt, answers, now)?;
+            self.record(&receipt, now)?;
         }
-        let request = match self.next_delivery(answers).await? {
-            None if now >= self.next_note => {
-                self.next_note = now + NOTE_INTERVAL;
-                self.missing_note().await?
-            }
-            delivery => delivery,
+        let next = match self.upkeep(now).await? {
+            Some(request) => Some((None, request)),
+            None => self.next_delivery(answers, now).await?.map(|(index, request)| (Some(index), request)),
         };
-        if let Some(request) = request {
-            self.reverts.check(self.first_unjudged(answers), now)?;
+        if let Some((index, request)) = next {
+            self.reverts.check(index, now)?;
+            self.sent_index = index;
             self.sender.send(&self.chain, &request, now).await?;
         }
         Ok(outcomes)
@@ -269,16 +299,31 @@ impl Mirror {
         self.verdicts.insert(index, (self.judged_at, outcome));
     }
 
-    /// Returns the index of the answer with which a delivery starts.
-    fn first_unjudged(&self, answers: &[Answer]) -> Option<u32> {
-        answers.iter().map(|answer| answer.index).find(|index| !self.verdicts.contains_key(index))
+    /// Returns a transaction that keeps the checker current. A failure on the home chain holds up no delivery.
+    async fn upkeep(&mut self, now: Duration) -> Result<Option<TransactionRequest>, MirrorError> {
+        if now < self.next_upkeep {
+            return Ok(None);
+        }
+        let is_development = is_development_chain(self.home.chain.chain_id());
+        self.next_upkeep = now + if is_development { DEVELOPMENT_INTERVAL } else { UPKEEP_INTERVAL };
+        let Some(bridge) = &mut self.bridge else { return self.missing_note().await };
+        let need = bridge.advance(&self.chain, &self.parked.blocks(), now).await;
+        self.bridge_error = need.as_ref().err().cloned();
+        match need {
+            Ok(Need::Nothing) => self.parked.wake(),
+            Ok(Need::Transaction(request)) if self.reverts.check(None, now).is_ok() => {
+                self.next_upkeep = now;
+                return Ok(Some(request));
+            }
+            _ => {}
+        }
+        Ok(None)
     }
 
     /// Fails for a revert. Usually another relay was faster.
-    fn record(&mut self, receipt: &Receipt, answers: &[Answer], now: Duration) -> Result<(), Error> {
+    fn record(&mut self, receipt: &Receipt, now: Duration) -> Result<(), Error> {
         if !receipt.success {
-            let first_index = self.first_unjudged(answers);
-            self.reverts.add(first_index, receipt.tx, now);
+            self.reverts.add(self.sent_index, receipt.tx, now);
             return Err(Error::TransactionFailed(receipt.tx));
         }
         self.reverts = Reverts::default();
@@ -294,12 +339,20 @@ impl Mirror {
         Ok(())
     }
 
-    /// Judges answers until it finds some that the mirror would accept, and returns their transaction.
-    async fn next_delivery(&mut self, answers: &[Answer]) -> Result<Option<TransactionRequest>, MirrorError> {
+    /// Judges answers until it finds some that the mirror would accept, and returns the first one's index and their transaction.
+    async fn next_delivery(
+        &mut self,
+        answers: &[Answer],
+        now: Duration,
+    ) -> Result<Option<(u32, TransactionRequest)>, MirrorError> {
         let unjudged: Vec<&Answer> =
             answers.iter().filter(|answer| !self.verdicts.contains_key(&answer.index)).collect();
+        if self.tables.is_none() && !unjudged.is_empty() {
+            let newest = self.snapshot_at(u32::MAX).await?;
+            self.parked.refresh(newest, now);
+        }
         let mut group: Vec<&Answer> = Vec::new();
-        for answer in unjudged.into_iter().take(MAX_ROUND_ANSWERS) {
+        for answer in self.parked.select(&unjudged, |answer| answer.index).into_iter().take(MAX_ROUND_ANSWERS) {
             let index = answer.index;
             if group.first().is_some_and(|first| first.certificate != answer.certificate) {
                 break;
@@ -317,7 +370,16 @@ impl Mirror {
         }
         while let Some(first) = group.first().copied() {
             match self.simulate(first, &group).await? {
-                Ok(data) => return Ok(Some(TransactionRequest::call(self.address, data))),
+                Ok(data) => return Ok(Some((first.index, TransactionRequest::call(self.address, data)))),
+                Err(refusal @ Refusal::NoSnapshot(block)) => {
+                    for answer in &group {
+                        match answer.question.deadline < self.chain_time {
+                            true => self.judge(answer.index, Outcome::Refused(refusal.to_string())),
+                            false => self.parked.park(answer.index, block),
+                        }
+                    }
+                    break;
+                }
                 Err(refusal) if group.len() == 1 || matches!(refusal, Refusal::Expired) => {
                     for answer in &group {
                         self.judge(answer.index, Outcome::Refused(refusal.to_string()));
@@ -363,25 +425,6 @@ impl Mirror {
         }
     }
 
-    async fn simulate_with_snapshots(&self, mut call: abi::deliverCall) -> Result<Simulation, MirrorError> {
-        let block = call.batchBlock;
-        let logged = call.proof.clone();
-        let snapshots = self.snapshots_around(block).await?;
-        let may_lack_snapshot = call.answers.len() == 1 && snapshots.iter().all(|number| *number < block);
-        let mut last = None;
-        for snapshot in snapshots {
-            let stakes = abi::hasStakeCall { snapshot, keys: proof::non_signers(&logged) };
-            let has_stake = try_call(&self.chain, self.checker, stakes, self.judged_at.hash).await?;
-            let trimmed = proof::with_stake(&logged, &has_stake.unwrap_or_default());
-            call.proof = snapshot.to_be_bytes().into_iter().chain(trimmed.iter().copied()).collect::<Vec<u8>>().into();
-            match self.try_delivery(&call).await? {
-                Err(refusal @ (Refusal::Reverted(_) | Refusal::Halted(_))) => last = Some(refusal),
-                simulation => return Ok(simulation),
-            }
-        }
-        last.filter(|_| !may_lack_snapshot).map(Err).ok_or(MirrorError::NoSnapshot(block))
-    }
-
     async fn try_delivery(&self, call: &abi::deliverCall) -> Result<Simulation, MirrorError> {
         let data = Bytes::from(call.abi_encode());
         if data.len() > MAX_CALLDATA_BYTES {
@@ -395,25 +438,7 @@ impl Mirror {
         }
     }
 
-    /// Returns the last snapshot up to a home block, and the first one after it: a team posts a change only after it has happened.
-    async fn snapshots_around(&self, block: u32) -> Result<Vec<u32>, MirrorError> {
-        let up_to =
-            |block: u32| read(&self.chain, self.checker, abi::snapshotAtCall { homeBlock: block }, self.judged_at.hash);
-        let before = up_to(block).await?;
-        let mut after = 0;
-        let mut limit = u32::MAX;
-        for _ in 0..MAX_SNAPSHOT_READS {
-            let number = up_to(limit).await?;
-            if number <= block {
-                break;
-            }
-            after = number;
-            limit = number - 1;
-        }
-        Ok([before, after].into_iter().filter(|number| *number != 0).collect())
-    }
-
-    /// Returns the time of the verifier's newest table. `None` for a `RegistryCopy`.
+    /// Returns the time of the verifier's newest table. `None` if the checker has snapshots.
     async fn newest_table(&self) -> Result<Option<u32>, MirrorError> {
         let Some((verifier, set)) = &self.tables else { return Ok(None) };
         let call = abi::latestReferenceTimestampCall { set: set.clone() };
@@ -459,13 +484,27 @@ fn encode(answer: &Answer) -> abi::Answer {
 
 #[async_trait]
 impl Destination for Mirror {
-    /// Without answers, it only notes a new operator table.
+    /// Without answers, it only keeps the checker current.
     async fn deliver(&mut self, answers: &[Answer]) -> Result<Vec<Outcome>, Failure> {
         Ok(self.round(answers).await?)
     }
 
     fn has_verdict(&self, index: u32) -> bool {
         self.verdicts.contains_key(&index)
+    }
+
+    fn problem(&self) -> Option<String> {
+        if let Some(error) = &self.bridge_error {
+            return Some(format!(
+                "the stakes cannot be brought through the bridge from chain {}: {error}",
+                self.home.chain.chain_id()
+            ));
+        }
+        let fix = match self.bridge {
+            Some(_) => "the relay brings them through the bridge",
+            None => "the AVS's team must run `eigenshift team mirror` again",
+        };
+        Some(format!("the mirror lacks the operators of home block {}: {fix}", self.parked.blocks().first()?))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use alloy_sol_types::{SolType, SolValue};
 use eigenshift_aggregation::table::BN254Certificate;
-use eigenshift_types::{Bytes, U256};
+use eigenshift_types::{Bytes, U256, keccak256};
 
 /// More than a valid witness has in its Merkle proof, or as weights. The verifier does not read the witness of a cached operator.
 const MAX_WITNESS_WORDS: usize = 32;
@@ -52,6 +52,15 @@ pub(super) fn with_stake(proof: &Bytes, has_stake: &[bool]) -> Bytes {
     let mut has_stake = has_stake.iter().copied();
     found.nonSigners.retain(|_| has_stake.next().unwrap_or(true));
     encode(&found)
+}
+
+/// Adds non-signers, in the order of ids. `None` if there is none to add.
+pub(super) fn with_non_signers(proof: &Bytes, keys: Vec<[U256; 2]>) -> Option<Bytes> {
+    let mut found = <abi::SignatureParams as SolType>::abi_decode(proof).ok().filter(|_| !keys.is_empty())?;
+    found.nonSigners.extend(keys);
+    found.nonSigners.sort_by_cached_key(|key| keccak256(key.abi_encode()));
+    found.nonSigners.dedup();
+    Some(encode(&found))
 }
 
 fn encode<T: SolValue>(value: &T) -> Bytes {
