@@ -6,7 +6,8 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::stages::inputs;
 
 /// Each holds only the contracts that tests deploy, without the packages that built them.
-const FIXTURES: [&str; 5] = ["testing/releases/", "xtask/chainlink/", "xtask/optimism/", "xtask/safe/", "xtask/uniswap/"];
+const FIXTURES: [&str; 5] =
+    ["testing/releases/", "xtask/chainlink/", "xtask/optimism/", "xtask/safe/", "xtask/uniswap/"];
 
 pub fn command(workspace: &Workspace) -> Result<()> {
     for file in inputs::files(&workspace.root)? {

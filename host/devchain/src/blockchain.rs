@@ -375,6 +375,21 @@ impl Blockchain {
         self.mine()
     }
 
+    /// Mines a block that begins with a rollup's deposit: a call without signature and fee. It leaves no receipt and no logs. Returns
+    /// whether it succeeded.
+    pub fn deposit(&mut self, from: Address, request: &TransactionRequest) -> bool {
+        let head = self.blocks.head.block;
+        let number = head.number + 1;
+        let block = block_env(self.fork, number, self.next_timestamp(), head.hash);
+        let mut transaction = unsigned(from, self.nonce(from), request, request.gas.unwrap_or_default());
+        transaction.chain_id = Some(self.chain_id);
+        let run = evm::transact(self.view(head.number), self.rules(Purpose::Estimate), block, transaction);
+        let Some(run) = run.ok().filter(|run| run.result.is_success()) else { return false };
+        self.accounts.apply(number, (number + 1).saturating_sub(self.history), run.state);
+        self.mine();
+        true
+    }
+
     /// Mines a block in which a funded account gets another nonce.
     pub fn set_nonce(&mut self, account: Address, nonce: u64) -> Header {
         self.accounts.set_nonce(account, nonce, self.blocks.head.block.number + 1);

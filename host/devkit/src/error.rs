@@ -81,6 +81,8 @@ pub enum Error {
     // `eigenshift team rehearse`.
     #[error("the endpoint is not a local anvil ({0}): start `anvil`, and pass its URL as --rpc")]
     NotAnvil(eigenshift_chain::Error),
+    #[error("--rollup-rpc has the chain id of --rpc: start the second anvil with --chain-id 1337")]
+    SameChain,
 
     // `eigenshift team localnet`.
     #[error("{code}: {0}", code = .0.code())]

@@ -1,5 +1,6 @@
 //! `eigenshift team rehearse`: play EigenLayer on a local anvil. It deploys the contracts, and delegates stake to each new
-//! operator. It either transports operator tables when they change, or pauses their contracts. With `--serve`, `localnet` provides the chain.
+//! operator. It either transports operator tables when they change, or pauses their contracts. It also plays the bridge
+//! to a second chain. With `--serve`, `localnet` provides the chain.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::registry::table::SetTable;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl, TransactionRequest, Wallet};
 use eigenshift_eigenlayer::Contracts;
+use eigenshift_eigenlayer::bridge::{Bridge, Rollup};
 use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::network::Network;
 use eigenshift_env::Env;
@@ -30,7 +32,10 @@ pub struct RehearseArgs {
     /// JSON-RPC endpoint of a local anvil.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
     pub rpc: RpcUrl,
-    /// Serve a chain and an OCI registry instead of using anvil, and write funded keys for the team and four operators.
+    /// JSON-RPC endpoint of a second anvil with --chain-id 1337, which gets the first one's deposits as an OP-stack rollup would.
+    #[arg(long, value_name = "URL", conflicts_with = "serve")]
+    pub rollup_rpc: Option<RpcUrl>,
+    /// Serve two chains and an OCI registry instead of using anvil, and write funded keys for the team and four operators.
     #[arg(long, conflicts_with = "rpc")]
     pub serve: bool,
     /// Folder for the files of --serve. Each start replaces them, and keeps all others.
@@ -70,22 +75,39 @@ pub(crate) struct Rehearsal {
     next_block: u64,
     transported: Vec<SetTable>,
     transported_at: u64,
+    bridge: Option<Bridge>,
 }
 
 /// Runs until the process is stopped, or the chain is gone.
 pub async fn run(args: RehearseArgs) -> Result<(), Error> {
     let contracts = download::contracts(args.yes).await?;
     let mut rehearsal = Rehearsal::deploy(&args.rpc, &contracts, args.kind(), None).await?;
+    if let Some(url) = &args.rollup_rpc {
+        let rollup = connect(url, &rehearsal.env).await?;
+        if rollup.chain_id() == rehearsal.chain.chain_id() {
+            return Err(Error::SameChain);
+        }
+        anvil::fund(&rollup, &[rehearsal.owner.address()], U256::from(ETHER)).await.map_err(Error::NotAnvil)?;
+        rehearsal.bridge_to(Rollup::Anvil(rollup)).await?;
+    }
     println!("{}", rehearsal.launch_section());
     println!(
         "# Put this section into your launch file, set registry-kind = \"{}\", and keep this command running.",
         args.kind().name()
     );
+    if let Some(bridge) = &rehearsal.bridge {
+        println!("# Chain {} gets the deposits of the portal {}", bridge.rollup.chain().chain_id(), bridge.portal);
+    }
     println!("# Anybody may call mint(address,uint256) on the token {}", rehearsal.network.source.core.token);
     loop {
         rehearsal.env.clock.sleep(ROUND_INTERVAL).await;
         rehearsal.catch_up().await?;
     }
+}
+
+async fn connect(rpc: &RpcUrl, env: &Env) -> Result<EthereumChain, Error> {
+    let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
+    EthereumChain::connect(rpc, options, env).await.map_err(Error::NotAnvil)
 }
 
 async fn funded_account(
@@ -112,15 +134,33 @@ impl Rehearsal {
         faucet: Option<Wallet>,
     ) -> Result<Self, Error> {
         let env = Env::real();
-        let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
-        let chain = EthereumChain::connect(rpc, options, &env).await.map_err(Error::NotAnvil)?;
+        let chain = connect(rpc, &env).await?;
         let owner = funded_account(&chain, &env, faucet.as_ref()).await.map_err(Error::NotAnvil)?;
         let next_block = chain.head().await?.block.number;
         let network = Network::deploy(&Deployer::new(&setup(&chain, &env, &owner), contracts).await?).await?;
         if !kind.has_tables() {
             network.pause_tables(&setup(&chain, &env, &owner)).await?;
         }
-        Ok(Self { env, chain, network, kind, owner, faucet, next_block, transported: Vec::new(), transported_at: 0 })
+        Ok(Self {
+            env,
+            chain,
+            network,
+            kind,
+            owner,
+            faucet,
+            next_block,
+            transported: Vec::new(),
+            transported_at: 0,
+            bridge: None,
+        })
+    }
+
+    /// The faucet, or else the owner, must have ether on the rollup.
+    pub(crate) async fn bridge_to(&mut self, rollup: Rollup) -> Result<(), Error> {
+        let payer = self.faucet.as_ref().unwrap_or(&self.owner);
+        let second = setup(rollup.chain(), &self.env, payer);
+        self.bridge = Some(Bridge::open(&setup(&self.chain, &self.env, payer), &second, rollup.clone()).await?);
+        Ok(())
     }
 
     pub(crate) fn launch_section(&self) -> String {
@@ -146,6 +186,9 @@ impl Rehearsal {
     }
 
     async fn round(&mut self, head: u64, now: u64) -> Result<(), Error> {
+        if let Some(bridge) = &mut self.bridge {
+            bridge.carry(&self.chain).await?;
+        }
         if head < self.next_block {
             return Ok(());
         }

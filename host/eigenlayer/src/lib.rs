@@ -6,6 +6,7 @@
 //! - [`middleware`]: an AVS on the middleware: registry coordinator, service manager, task manager.
 //! - [`tables`]: an AVS with operator sets, and the transport of their tables.
 //! - [`network`]: everything that a team finds on a public network before its launch.
+//! - [`bridge`]: the deposits from that chain to a second one, which stands in for a rollup.
 //!
 //! # Guarantees
 //! The crate contains none of EigenLayer's bytecode. It reads a file that `eigenshift-eigenlayer-code` derives from packages.
@@ -14,6 +15,7 @@
 //! - The transactions that register operators: `eigenshift-chain` makes them.
 //! - Deployments for real stake: anybody can mint the token, and the key that signs operator tables is public.
 
+pub mod bridge;
 pub mod code;
 pub mod core;
 mod error;

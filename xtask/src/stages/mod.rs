@@ -99,6 +99,7 @@ const STAGES: &[Stage] = {
         Product,
         At("docs/how-to/configure-by-hand.md"),
         At("docs/how-to/register-by-hand.md"),
+        At("docs/how-to/rollup.md"),
         At("docs/operators/operate.md"),
         At("docs/operators/risks.md"),
         At("docs/teams/diagnose.md"),
@@ -166,6 +167,7 @@ const STAGES: &[Stage] = {
             &[
                 ("operator-guides", walkthroughs::operators),
                 ("tutorial", walkthroughs::tutorial::follow),
+                ("rollup", walkthroughs::tutorial::follow_on_rollup),
                 ("web-service", walkthroughs::localnet::in_rust),
                 ("localnet", walkthroughs::localnet::launch_file),
                 ("localnet-state", walkthroughs::localnet::shared_state),

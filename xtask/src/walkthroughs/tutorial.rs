@@ -1,4 +1,4 @@
-//! Follow the tutorial from an empty folder to a paid answer, with four operators on EigenLayer's contracts.
+//! Follow the tutorial from an empty folder to a paid answer, on EigenLayer's contracts, and its variant on a rollup.
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::docs::markdown;
@@ -29,6 +29,14 @@ pub fn follow(workspace: &Workspace) -> Result<()> {
     ensure!(commands <= MAX_COMMANDS, "a paid answer takes {commands} commands, more than {MAX_COMMANDS}");
     println!("a paid answer takes {commands} commands, of which {WALLET_ACTIONS} are production's wallet actions");
 
+    run(workspace, "the tutorial", &page)
+}
+
+pub fn follow_on_rollup(workspace: &Workspace) -> Result<()> {
+    run(workspace, "an AVS on a rollup", &read(workspace, "docs/how-to/rollup.md")?)
+}
+
+fn run(workspace: &Workspace, what: &str, page: &str) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
     let _ports = default_ports();
@@ -38,7 +46,7 @@ pub fn follow(workspace: &Workspace) -> Result<()> {
         // The SDK's macros are already compiled there.
         workspace.root.join("plugins/target").display(),
     );
-    run_script(workspace, "the tutorial", &format!("{variables}\n{READER}\n{}", script(&page)))
+    run_script(workspace, what, &format!("{variables}\n{READER}\n{}", script(page)))
 }
 
 /// Counts the commands that run a program. A line that ends with a backslash continues on the next.

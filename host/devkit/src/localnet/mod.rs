@@ -5,7 +5,7 @@
 //!
 //! - `launch_file` derives the local launch file. `operator` joins one node. `registry` serves the channel.
 //! - `process` runs the commands, and ends them when this one ends. `folder` has their files.
-//! - `stage` serves only the chain and the registry, for `team rehearse --serve`.
+//! - `stage` serves only two chains and the registry, for `team rehearse --serve`.
 
 mod error;
 mod folder;
@@ -49,6 +49,7 @@ const OPERATORS: u8 = 4;
 /// One ether.
 const UPKEEP_WEI: u64 = 1_000_000_000_000_000_000;
 const BLOCK_INTERVAL: Duration = Duration::from_millis(500);
+const FIRST_CHAIN: (u32, Duration) = (CHAIN_ID, BLOCK_INTERVAL);
 /// More than a day, the default response window: an open question needs the state of its block.
 const HISTORY_BLOCKS: u64 = 200_000;
 /// The creation code of the standard CREATE2 factory, which public chains and anvil already have.
@@ -131,7 +132,7 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
 
     let operators = (1..=OPERATORS).map(|number| Operator::new(number, &env)).collect::<Result<Vec<_>, _>>()?;
     let faucet = Wallet::random(&env)?;
-    let chain = start_chain(&env, &operators, team.address(), &faucet, factory).await?;
+    let chain = start_chain(&env, FIRST_CHAIN, &operators, team.address(), &faucet, factory).await?;
     let address = endpoint::serve(&env, chain.clone(), endpoint::PORT, None).await?;
     let rpc = format!("http://{address}");
     let kinds = [RegistryKind::StakeRegistry, RegistryKind::OperatorSet, RegistryKind::EcdsaOperatorSet];
@@ -187,6 +188,7 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
 
 async fn start_chain(
     env: &Env,
+    (chain_id, block_interval): (u32, Duration),
     operators: &[Operator],
     team: Address,
     faucet: &Wallet,
@@ -198,8 +200,8 @@ async fn start_chain(
         funded.extend([operator.account.address(), operator.sender.address()]);
     }
     let options = EmbeddedOptions {
-        chain_id: CHAIN_ID.into(),
-        block_interval: BLOCK_INTERVAL,
+        chain_id: chain_id.into(),
+        block_interval,
         history: HISTORY_BLOCKS,
         ..embedded_options(env, funded)
     };
