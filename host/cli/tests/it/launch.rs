@@ -5,6 +5,7 @@ mod first_release;
 mod operator;
 mod rehearsal;
 mod releases;
+mod rollup;
 mod stake;
 
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! `team mirror` and `relay run` between two anvils. The operators sign without nodes. Both chains mine only for a transaction, so the
 //! test decides what is finalized: a block with two successors.
 
+mod copies;
+mod followers;
+
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -27,21 +30,21 @@ use eigenshift_testing::process::{Finished, Running, finish, free_port};
 use eigenshift_testing::wait::{STEP_TIMEOUT, Wait};
 use eigenshift_testing::{anvil_program, root};
 use eigenshift_types::avs_base::{Asked, FINAL_BLOCK, Question, answerCall, bind};
-use eigenshift_types::{Bitmap, BlockRef, Certificate, Quorums, Registry, ResponseKey, SigningDomain};
+use eigenshift_types::{
+    Bitmap, BlockRef, Certificate, Quorums, Registry, RegistryKind, ResponseKey, SigningDomain, StakeSet,
+};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::program::eigenshift;
 
 const ETHER: u128 = 10_u128.pow(18);
-/// Of four operators with equal stakes.
-const SIGNERS: usize = 3;
+const DAY_SECONDS: u64 = 86_400;
 
 sol! {
     function ask(uint256 number);
     function runs(uint32 index) returns (uint256);
     function setFailing(bool isFailing);
-    function deregister();
     function checkCertificate(bytes32 digest, bytes quorums, uint32 referenceBlock, bytes proof);
 }
 
@@ -50,7 +53,8 @@ fn wallet(name: &str) -> Wallet {
 }
 
 fn artifact(name: &str) -> String {
-    root().join(format!("testing/support/contracts/out/{name}.json")).display().to_string()
+    let folder = if name.ends_with("0.6") { "host/cli/tests/it/mirrors" } else { "testing/support/contracts/out" };
+    root().join(format!("{folder}/{name}.json")).display().to_string()
 }
 
 /// A chain with a funded owner.
@@ -89,6 +93,18 @@ impl Side {
         self.chain.raw_request("anvil_mine", json!([3])).await.unwrap();
     }
 
+    async fn advance_clock(&self, seconds: u64) {
+        self.chain.raw_request("evm_increaseTime", json!([seconds])).await.unwrap();
+        self.finalize().await;
+    }
+
+    async fn deploy_eigenlayer(&self) -> Network {
+        let owner = wallet("EigenLayer");
+        self.fund(&owner).await;
+        let contracts = eigenshift_testing::chain::eigenlayer();
+        Network::deploy(&Deployer::new(&self.by(&owner), &contracts).await.unwrap()).await.unwrap()
+    }
+
     async fn sent_by(&self, name: &str) -> u64 {
         self.chain.transaction_count(wallet(name).address()).await.unwrap()
     }
@@ -102,20 +118,28 @@ struct World {
     contract: Address,
     registry: Registry,
     keys: Vec<OperatorKeys>,
+    /// The position in `keys` of the operator that signs nothing.
+    absent: usize,
+    /// Whether the contract is of release 0.6, whose digest is signed as it is.
+    is_former: bool,
 }
 
 impl World {
-    /// Launches an AVS with four operators: an operator set on `network`, or else an `operator-registry`.
-    async fn launch(home: Side, contract: &str, network: Option<&Network>) -> Self {
+    /// Launches an AVS with four operators of equal stake: an operator set on `network`, or else an `operator-registry`.
+    async fn launch(home: Side, contract: &str, network: Option<(&Network, RegistryKind)>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let keys: Vec<OperatorKeys> = (0..4).map(|_| OperatorKeys::random(&home.env, Curve::Bn254).unwrap()).collect();
         let owner = home.owner.address();
-        let kind = if network.is_some() { "operator-set" } else { "operator-registry" };
+        let kind = network.map_or(RegistryKind::OperatorRegistry, |(_, kind)| kind).name();
+        let section = |(network, kind): (&Network, RegistryKind)| match kind.has_tables() {
+            true => network.launch_section(31337, false),
+            false => network.stake_section(31337),
+        };
         let mut text = format!(
             "id = \"squares\"\nchain-id = 31337\nowner = \"{owner}\"\nregistry-kind = \"{kind}\"\npublishers = [\"{owner}\"]\n\
              [contract]\nartifact = {}\n{}",
             json!(artifact(contract)),
-            network.map(|network| network.launch_section(31337, false)).unwrap_or_default()
+            network.map(section).unwrap_or_default()
         );
         for keys in &keys {
             text += &format!("[[operators]]\naddress = \"{}\"\n", keys.wallet.address());
@@ -130,25 +154,61 @@ impl World {
         launched.write_descriptor(&team, &plugin).unwrap();
 
         let checker = team.lock().unwrap().checker.unwrap();
-        for keys in &keys {
-            home.fund(&keys.wallet).await;
-            let operator = home.by(&keys.wallet);
-            if let (Some(network), Some(set)) = (network, team.operator_set()) {
-                network.source.enrol(set, &operator, &keys.bls, 1_000_000).await.unwrap();
-            } else {
-                let head = home.chain.head().await.unwrap().block.hash;
-                let digest =
-                    registry::pubkey_registration_digest(&home.chain, checker, keys.wallet.address(), head).await;
-                let proof = keys.bls.sign(digest.unwrap());
-                let data = registry::register_calldata(&proof, &keys.bls.contract_key(), &keys.bls.public_key());
-                operator.send(checker, data.unwrap()).await.unwrap();
+        let registry = match (team.operator_set(), network) {
+            (Some(set), _) => Registry::OperatorSet(set),
+            (None, Some(_)) => {
+                Registry::StakeRegistry(StakeSet { registry: checker, follower: None, avs: owner, id: 0 })
+            }
+            (None, None) => Registry::OperatorRegistry(checker),
+        };
+        let is_former = contract.ends_with("0.6");
+        let contract = launched.service.service_manager;
+        let away = Side::start(31_338).await;
+        let world = Self { home, away, folder, team, contract, registry, keys, absent: 3, is_former };
+        for (position, keys) in world.keys.iter().enumerate() {
+            world.home.fund(&keys.wallet).await;
+            match network.zip(registry.operator_set()) {
+                Some(((network, _), set)) => {
+                    network.source.enrol(set, &world.home.by(&keys.wallet), &keys.bls, 1_000 * ETHER).await.unwrap();
+                }
+                None => world.register(position).await,
             }
         }
-        let registry = team.operator_set().map_or(Registry::OperatorRegistry(checker), Registry::OperatorSet);
-        let contract = launched.service.service_manager;
-        let world = Self { home, away: Side::start(31_338).await, folder, team, contract, registry, keys };
         world.write_key("owner");
         world
+    }
+
+    /// With an `operator-registry`.
+    async fn register(&self, position: usize) {
+        let OperatorKeys { wallet, bls } = &self.keys[position];
+        let chain = &self.home.chain;
+        let address = self.registry.address();
+        let head = chain.head().await.unwrap().block.hash;
+        let digest = registry::pubkey_registration_digest(chain, address, wallet.address(), head).await.unwrap();
+        let data = registry::register_calldata(&bls.sign(digest), &bls.contract_key(), &bls.public_key());
+        self.home.by(wallet).send(address, data.unwrap()).await.unwrap();
+    }
+
+    fn checker(&self) -> Address {
+        self.team.lock().unwrap().registry_copies["31338"]
+    }
+
+    /// Runs `team COMMAND`, in which `$away` is the destination's endpoint.
+    fn run(&self, line: &str) -> Finished {
+        let line = line.replace("$away", self.away.node.url());
+        let (name, flags) = line.split_once(' ').unwrap_or((&line, ""));
+        let mut command = eigenshift(self.folder.path(), ["team", name, "launch.toml", "--rpc", self.home.node.url()]);
+        finish(command.args(flags.split_whitespace()), STEP_TIMEOUT)
+    }
+
+    /// Returns the line of `team status` about mirrors.
+    fn status(&self, flags: &str) -> String {
+        let status = self.run(&format!("status {flags}"));
+        status.out.lines().find(|line| line.contains(" mirrors: ")).unwrap_or_else(|| panic!("{status:#?}")).to_owned()
+    }
+
+    fn eject(&self, position: usize, flags: &str) -> String {
+        self.run(&format!("eject {} --key owner.key {flags}", self.keys[position].wallet.address())).success()
     }
 
     fn write_key(&self, name: &str) {
@@ -223,7 +283,8 @@ impl World {
         let selector = keccak256("digest((uint32,uint32,uint64,address,uint32,bytes),bytes)");
         let data = [selector[..4].to_vec(), (question.clone(), response()).abi_encode_params()].concat();
         let head = self.home.chain.head().await.unwrap().block.hash;
-        bind(B256::from_slice(&self.home.chain.call(self.contract, data.into(), head).await.unwrap()), FINAL_BLOCK)
+        let digest = B256::from_slice(&self.home.chain.call(self.contract, data.into(), head).await.unwrap());
+        if self.is_former { digest } else { bind(digest, FINAL_BLOCK) }
     }
 
     /// Certifies a message with the operators of the block `at`.
@@ -239,13 +300,15 @@ impl World {
         let operators = Operators::from_set(&set).unwrap();
         let digest = SigningDomain::of(&self.registry, time).signed_digest(message);
         let key_of = |address: Address| self.keys.iter().find(|keys| keys.wallet.address() == address).unwrap();
-        let signatures = set.operators[..SIGNERS].iter().map(|signer| (key_of(signer.address).bls.sign(digest), 1));
+        let signs = |address: Address| address != self.keys[self.absent].wallet.address();
+        let signers = set.operators.iter().filter(|operator| signs(operator.address));
+        let signatures = signers.map(|signer| (key_of(signer.address).bls.sign(digest), 1));
         let certificate = Certificate {
             task: 0,
             key: ResponseKey::new(b"test".to_vec()).unwrap(),
             payload: Bytes::new(),
             digest,
-            signers: Bitmap::from_fn(set.operators.len(), |position| position < SIGNERS),
+            signers: Bitmap::from_fn(set.operators.len(), |position| signs(set.operators[position].address)),
             signature: operators.scheme().combine(signatures),
         };
         let parts =
@@ -317,10 +380,8 @@ fn response() -> Bytes {
 async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_another_chain() {
     let contracts = eigenshift_testing::chain::eigenlayer();
     let home = Side::start(31_337).await;
-    let eigenlayer = wallet("EigenLayer");
-    home.fund(&eigenlayer).await;
-    let network = Network::deploy(&Deployer::new(&home.by(&eigenlayer), &contracts).await.unwrap()).await.unwrap();
-    let world = World::launch(home, "LoggedSquares", Some(&network)).await;
+    let network = home.deploy_eigenlayer().await;
+    let world = World::launch(home, "LoggedSquares", Some((&network, RegistryKind::OperatorSet))).await;
     let World { home, away, .. } = &world;
     let verifier = Verifier::deploy(&Deployer::new(&away.setup(), &contracts).await.unwrap()).await.unwrap();
     let sets = [world.team.operator_set().unwrap()];
@@ -368,6 +429,7 @@ async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_anot
     let late = world.ask().await;
     transport(&home.chain, &sets, &both).await.unwrap();
     assert_eq!(world.deploy_mirror(&flags), mirror);
+    assert!(world.status("--mirror-rpc $away").contains("matches the registry"));
     away.finalize().await;
     let expired = world.answer(late).await;
     world.until_status("one", "TableSuperseded").await;
@@ -385,36 +447,4 @@ async fn feature_eigenlayers_verifier_accepts_single_and_batched_answers_on_anot
         let expected = u8::from(index != failed && index != expired);
         assert_eq!(world.runs(mirror, index).await, U256::from(expected), "answer {index}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_registrys_copy_gets_a_snapshot_only_after_a_change_and_the_relay_waits_for_it() {
-    let plain = World::launch(Side::start(31_337).await, "PaidSquares", None).await;
-    assert!(plain.team_mirror(&artifact("CountingMirror"), &["--yes"]).refused().contains("mirror-no-certificates"));
-    drop(plain);
-
-    let world = World::launch(Side::start(31_337).await, "LoggedSquares", None).await;
-    // A mirror of release 0.6 lacks this error.
-    let former = std::fs::read_to_string(artifact("CountingMirror")).unwrap().replace("AnswersExpired", "Other");
-    std::fs::write(world.folder.path().join("Former.json"), former).unwrap();
-    let other = world.team_mirror("Former.json", &["--yes"]).refused();
-    assert!(other.contains("mirror-other-release"), "{other}");
-    // It precedes the first snapshot.
-    let early = world.single().await;
-    let mirror = world.deploy_mirror(&["--yes"]);
-    world.away.fund(&wallet("one")).await;
-    let _relay = world.relay("one", mirror);
-    world.until_delivered(mirror, early).await;
-    world.until_delivered(mirror, world.batch().await).await;
-    assert_eq!(world.deploy_mirror(&[]), mirror);
-    assert_eq!(world.away.sent_by("owner").await, 3);
-
-    let registry = world.team.lock().unwrap().checker.unwrap();
-    world.home.by(&world.keys[0].wallet).send(registry, deregisterCall {}.abi_encode()).await.unwrap();
-    let changed = world.single().await;
-    world.until_status("one", "eigenshift team mirror").await;
-    assert_eq!(world.deploy_mirror(&["--yes"]), mirror);
-    assert_eq!(world.away.sent_by("owner").await, 4);
-    world.until_delivered(mirror, changed).await;
 }

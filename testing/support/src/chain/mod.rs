@@ -3,6 +3,7 @@
 pub mod anvil;
 pub mod endpoint;
 pub mod newer_core;
+pub mod optimism;
 pub mod questions;
 pub mod safe;
 pub mod stake;

@@ -91,10 +91,10 @@ impl Operator {
     pub async fn join(&mut self, rehearsal: &Rehearsal, bootstraps: bool) {
         write(&self.folder, "my-avs.toml", &rehearsal.text("my-avs.toml"));
         let mut join = format!(
-            "avs join my-avs.toml --rpc {} --operator {} --allocate 10 --signing-key signing.key --sender-key sender.key \
+            "avs join my-avs.toml {} --operator {} --allocate 10 --signing-key signing.key --sender-key sender.key \
              --config node.toml --poll 100ms --channel-every 1s --channel-addresses 127.0.0.1=127.0.0.1 \
              --no-doctor --host 127.0.0.1 --raft 127.0.0.1:{} --http 127.0.0.1:{} --admin 127.0.0.1:{}",
-            rehearsal.chain_node.url(),
+            rehearsal.endpoints(),
             self.account,
             free_port(),
             self.http_port,
@@ -180,8 +180,8 @@ impl Operator {
     /// Takes the one wallet step, while `avs join` waits.
     fn sign(&self, rehearsal: &Rehearsal) {
         write(&self.folder, "operator.key", &hex::encode(self.wallet.to_bytes().as_slice()));
-        let rpc = rehearsal.chain_node.url();
-        let said = self.run(&format!("operator sign my-avs.avs/wallet.json --rpc {rpc} --key operator.key --yes"));
+        let endpoints = rehearsal.endpoints();
+        let said = self.run(&format!("operator sign my-avs.avs/wallet.json {endpoints} --key operator.key --yes"));
         assert_shown(JOIN_PAGE, "operator sign", &said);
         assert!(said.contains(&rehearsal.safe.address.to_string()), "who can slash? {said}");
     }

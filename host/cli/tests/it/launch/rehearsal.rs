@@ -6,14 +6,17 @@ use std::fs;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::Command;
+use std::rc::Rc;
 use std::time::Duration;
 
 use alloy_primitives::{Address, keccak256};
 use eigenshift_chain::Wallet;
 use eigenshift_chain::deploy::Setup;
+use eigenshift_eigenlayer::bridge::Rollup;
 use eigenshift_node::local::setup;
+use eigenshift_testing::chain::optimism::deploy_bridge;
 use eigenshift_testing::chain::safe::Safe;
-use eigenshift_testing::nodes::{Anvil, Client, Miner, files};
+use eigenshift_testing::nodes::{Anvil, Client, Miner, Testbed, files};
 use eigenshift_testing::process::{Finished, Running, finish, of_release, private_folder};
 use eigenshift_testing::registry::Server;
 use eigenshift_testing::setup::chain_tools;
@@ -48,6 +51,8 @@ pub struct Rehearsal {
     _registry: Server,
     _eigenlayer: Running,
     _miner: Miner,
+    /// The chain where operators register, if the AVS is on a rollup.
+    pub source: Option<(Rc<AvsTestbed>, Miner)>,
 }
 
 impl Deref for Rehearsal {
@@ -74,7 +79,25 @@ impl Rehearsal {
     }
 
     pub async fn on(client: &'static dyn Client, kind: RegistryKind) -> Self {
-        let testbed = AvsTestbed::on(client, "my-avs").await;
+        Self::with(AvsTestbed::on(client, "my-avs").await, None, kind).await
+    }
+
+    /// The AVS's chain has blocks of 200 ms, and gets the deposits of the genuine portal.
+    pub async fn on_rollup() -> Self {
+        let testbed = AvsTestbed::new("my-avs").await;
+        let source = AvsTestbed::of(Testbed::start_with(Anvil::FAST_FINALITY, &["--chain-id", "1337"]).await, "my-avs");
+        let builder = Wallet::from_bytes(&[2; 32]).unwrap();
+        let [first, second] = [&source, &testbed].map(|side| {
+            side.chain_node.fund(&builder.address().to_string(), 10);
+            setup(&side.chain, &side.env, &builder)
+        });
+        deploy_bridge(&first, &second, &Rollup::Anvil(testbed.chain.clone())).await;
+        // The same transactions give the same address on both chains.
+        Safe::deploy(&setup(&source.chain, &source.env, &source.owner), "team").await;
+        Self::with(testbed, Some(source), RegistryKind::StakeRegistry).await
+    }
+
+    async fn with(testbed: AvsTestbed, source: Option<AvsTestbed>, kind: RegistryKind) -> Self {
         let team = testbed.folder.path().join("team");
         private_folder(&team.join("out/MyAvs.sol"));
         fs::copy(root().join("testing/support/contracts/out/PaidSquares.json"), team.join("out/MyAvs.sol/MyAvs.json"))
@@ -83,8 +106,10 @@ impl Rehearsal {
         fs::copy(components().join("squares-avs.avs.toml"), team.join("avs.toml")).unwrap();
 
         let rpc = testbed.chain_node.url().to_owned();
+        let source_rpc = source.as_ref().unwrap_or(&testbed).chain_node.url().to_owned();
         let log = testbed.folder.path().join("rehearse.log");
-        let mut rehearse = eigenshift(&team, ["team", "rehearse", "--rpc", &rpc]);
+        let mut rehearse = eigenshift(&team, ["team", "rehearse", "--rpc", &source_rpc]);
+        rehearse.args(source.iter().flat_map(|_| ["--rollup-rpc", &rpc]));
         rehearse.args(kind.has_tables().then_some(if kind.is_ecdsa() { "--ecdsa" } else { "--tables" }));
         rehearse.env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
         let mut eigenlayer = Running::start(&mut rehearse, &log);
@@ -99,10 +124,11 @@ impl Rehearsal {
         let registry = Server::registry();
         let variables = BTreeMap::from([
             ("rpc", rpc.clone()),
-            ("source_rpc", rpc),
+            ("source_rpc", source_rpc),
             ("channel", registry.oci("team/my-avs:stable")),
         ]);
-        let miner = testbed.mine();
+        let miner =
+            if source.is_some() { testbed.chain_node.mine_every(Duration::from_millis(200)) } else { testbed.mine() };
         Self {
             testbed,
             team,
@@ -115,12 +141,22 @@ impl Rehearsal {
             _registry: registry,
             _eigenlayer: eigenlayer,
             _miner: miner,
+            source: source.map(|source| {
+                let miner = source.mine();
+                (Rc::new(source), miner)
+            }),
         }
     }
 
     /// Sends from an account without any role in the AVS.
     pub fn payer(&self) -> Setup<'_> {
         setup(&self.chain, &self.env, &self.owner)
+    }
+
+    /// Returns the flags that name the chains' endpoints.
+    pub fn endpoints(&self) -> String {
+        let source = self.source.iter().map(|(source, _)| format!(" --source-rpc {}", source.chain_node.url()));
+        format!("--rpc {}{}", self.chain_node.url(), String::from_iter(source))
     }
 
     pub fn set(&mut self, variable: &'static str, value: impl Display) {

@@ -26,7 +26,7 @@ use crate::program::{PROGRAM, eigenshift};
 
 const DAY: Duration = Duration::from_secs(DAY_SECONDS);
 const EJECT: &str = "eigenshift team eject launch.toml $operator --rpc $rpc --safe batch.json";
-const REFRESH: &str = "eigenshift registry refresh --for my-avs.toml --rpc $rpc --key stranger.key";
+const REFRESH: &str = "eigenshift registry refresh --for my-avs.toml --rpc $rpc --key anybody.key";
 
 sol! {
     event Refunded(address indexed caller, uint256 amount);
@@ -48,7 +48,7 @@ async fn deploy(rehearsal: &Rehearsal, file: &str) -> String {
 }
 
 /// Publishes the first release, and returns the address of the contract.
-fn publish(rehearsal: &Rehearsal, file: &str, id: &str) -> Address {
+pub(super) fn publish(rehearsal: &Rehearsal, file: &str, id: &str) -> Address {
     let text = rehearsal.text(&format!("{file}.toml"));
     write(
         &rehearsal.team,
@@ -60,7 +60,9 @@ fn publish(rehearsal: &Rehearsal, file: &str, id: &str) -> Address {
     let contract = lock["service-manager"].as_str().unwrap();
     let release = format!("eigenshift plugin release --id {id} --chain-id 31337 --service-manager {contract}");
     rehearsal.run(&format!("{release} --sequence 0 --out {id}.wasm --publisher-key publisher.key")).success();
-    rehearsal.run(&format!("eigenshift team launch {file}.toml --rpc $rpc --release {id}.wasm")).success();
+    rehearsal
+        .run(&format!("eigenshift team launch {file}.toml {} --release {id}.wasm", rehearsal.endpoints()))
+        .success();
     contract.parse().unwrap()
 }
 
@@ -80,7 +82,8 @@ async fn counted(rehearsal: &Rehearsal, state: &State, operator: &Operator) -> u
 }
 
 async fn allocate(rehearsal: &Rehearsal, operator: &Operator, percent: u8) {
-    let set = StakeSet { registry: rehearsal.locked("checker"), avs: rehearsal.safe.address, id: 0 }.contracts();
+    let set = StakeSet { registry: rehearsal.locked("checker"), follower: None, avs: rehearsal.safe.address, id: 0 }
+        .contracts();
     let head = rehearsal.chain.head().await.unwrap().block.hash;
     let contracts = OperatorSetContracts::find(&rehearsal.chain, set, head).await.unwrap();
     operator.send(rehearsal, contracts.allocate(operator.account, percent).await.unwrap()).await;
@@ -195,7 +198,7 @@ async fn long_anybody_revives_a_lapsed_registry_and_an_ejection_finishes_without
     };
     assert!(rehearsal.payer().run(&question).await.unwrap_err().to_string().contains("StakeExpired"));
 
-    write(&rehearsal.team, "stranger.key", &hex::encode(rehearsal.owner.to_bytes().as_slice()));
+    write(&rehearsal.team, "anybody.key", &hex::encode(rehearsal.owner.to_bytes().as_slice()));
     let said = rehearsal.run(REFRESH).success();
     assert!(said.contains("enrol members") && said.contains("refresh the stake registry: "), "{said}");
     assert!(!rehearsal.run(REFRESH).success().contains("transaction"));
