@@ -198,7 +198,7 @@ tests:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
               summary: "The stake registry of x has less than its daily cap left for refunds"
-              description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift doctor` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
+              description: "Ask the AVS's team to send ether to the registry, or to its announcer or follower. `eigenshift doctor` shows the address and the chain. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
   - interval: 1m
     input_series:
       - series: 'eigenshift_chain_head_age_seconds{avs="x",instance="a"}'

@@ -172,7 +172,7 @@ groups:
         for: 10m
         annotations:
           summary: "The stake registry of {{ $labels.avs }} has less than its daily cap left for refunds"
-          description: "Ask the AVS's team to send ether to the registry, whose address `eigenshift doctor` shows. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
+          description: "Ask the AVS's team to send ether to the registry, or to its announcer or follower. `eigenshift doctor` shows the address and the chain. Without refunds, nodes refresh it only in the last two days before it expires, at their own cost."
       - alert: EigenShiftSourceChainWaits
         expr: eigenshift_source_chain_waiting == 1
         for: 5m
