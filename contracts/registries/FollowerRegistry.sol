@@ -63,6 +63,8 @@ contract FollowerRegistry is Snapshots, UpkeepRefunds, IFollower, IHomeChecker {
     /// @dev What the portal adds to the address of a contract that deposits.
     uint160 private constant ALIAS_OFFSET = uint160(0x1111000000000000000000000000000000001111);
     address private constant GAS_PRICE_ORACLE = 0x420000000000000000000000000000000000000F;
+    /// @dev A rollup's gas is so cheap that `MAX_TIP` would let any caller multiply a refund by hundreds.
+    uint256 private constant MAX_ROLLUP_TIP = 0.05 gwei;
     /// @dev Keeps the numbers of home snapshots apart from this contract's own, in the storage of `Snapshots`.
     uint32 private constant HOME = 1 << 31;
     /// @dev An entry and a key in calldata.
@@ -191,6 +193,11 @@ contract FollowerRegistry is Snapshots, UpkeepRefunds, IFollower, IHomeChecker {
         for (uint256 i = 0; i < contents.length; i++) {
             found[i] = _keys[contents[i].id].seat != 0;
         }
+    }
+
+    /// @dev A development chain has no oracle, and suggests Ethereum's tips.
+    function _maxTip() internal view override returns (uint256) {
+        return GAS_PRICE_ORACLE.code.length == 0 ? MAX_TIP : MAX_ROLLUP_TIP;
     }
 
     /// @dev A successor ends a span for good, and may shorten its life. Until then, its expiry only rises.

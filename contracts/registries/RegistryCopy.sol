@@ -41,16 +41,16 @@ contract RegistryCopy is ICertificateChecker, IHomeChecker, Owned {
     error NotNewestSnapshot(uint32 newest);
     /// @notice A snapshot with this number was withdrawn. Post a later block.
     error NumberWithdrawn();
-    /// @notice No snapshot may stay valid for longer than `MAX_LIFETIME` from now.
-    error LifetimeTooLong();
     /// @notice The snapshot has expired. The owner must post a newer one.
     error StakeExpired();
     /// @notice Only an `AvsMirror` of this release can use a copy, because it passes the signed home block.
     error NeedsHomeBlock();
 
-    /// @notice A day more than `team mirror` asks for, because the clocks of two chains differ.
-    uint256 public constant MAX_LIFETIME = 15 days;
+    /// @notice No expiry is set to more than this from now.
+    uint256 public constant MAX_LIFETIME = 14 days;
 
+    /// @dev Unused. The library's storage layouts never change, because a team may have put a contract behind a proxy.
+    History.Checkpoint[] private _notes;
     /// @dev Block and value of each checkpoint are both the snapshot's number.
     History.Checkpoint[] private _numbers;
     mapping(uint32 number => Snapshot) private _snapshots;
@@ -74,12 +74,10 @@ contract RegistryCopy is ICertificateChecker, IHomeChecker, Owned {
         uint40 previousUntil
     ) external onlyOwner {
         if (homeBlock <= _newest()) revert NotNewestSnapshot(_newest());
-        if (validUntil > block.timestamp + MAX_LIFETIME) revert LifetimeTooLong();
-        if (previousUntil > block.timestamp + MAX_LIFETIME) revert LifetimeTooLong();
-        if (_numbers.length != 0) _snapshots[_newest()].validUntil = previousUntil;
+        if (_numbers.length != 0) _snapshots[_newest()].validUntil = _capped(previousUntil);
         Snapshot storage snapshot = _snapshots[homeBlock];
         _fill(snapshot, keys, stakes);
-        snapshot.validUntil = validUntil;
+        snapshot.validUntil = _capped(validUntil);
         _numbers.push(History.Checkpoint(homeBlock, homeBlock));
         emit SnapshotPosted(homeBlock, keys.length, snapshot.totalStake);
     }
@@ -159,6 +157,11 @@ contract RegistryCopy is ICertificateChecker, IHomeChecker, Owned {
             snapshot.stakes[id] = stakes[i];
         }
         snapshot.contents = keccak256(abi.encode(keys, stakes));
+    }
+
+    function _capped(uint40 time) private view returns (uint40) {
+        // forge-lint: disable-next-line(unsafe-typecast)
+        return time < block.timestamp + MAX_LIFETIME ? time : uint40(block.timestamp + MAX_LIFETIME);
     }
 
     function _newest() private view returns (uint32) {

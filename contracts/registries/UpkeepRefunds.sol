@@ -51,7 +51,7 @@ abstract contract UpkeepRefunds {
         _hasRefunded = true;
         // From Amsterdam on, clearing a new slot returns gas.
         gasUsed += startGas - _min(startGas, gasleft());
-        uint256 amount = _min(allowance, gasUsed * _min(tx.gasprice, block.basefee + MAX_TIP) + dataFee);
+        uint256 amount = _min(allowance, gasUsed * _min(tx.gasprice, block.basefee + _maxTip()) + dataFee);
         if (amount == 0) return (gasUsed, allowance);
         // Both are at most `dailyRefunds`.
         // forge-lint: disable-next-line(unsafe-typecast)
@@ -59,6 +59,10 @@ abstract contract UpkeepRefunds {
         emit Refunded(msg.sender, amount);
         (bool isSent,) = msg.sender.call{value: amount}("");
         if (!isSent) revert RefundRefused();
+    }
+
+    function _maxTip() internal view virtual returns (uint256) {
+        return MAX_TIP;
     }
 
     function _min(uint256 a, uint256 b) internal pure returns (uint256) {

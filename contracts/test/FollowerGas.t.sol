@@ -31,6 +31,14 @@ contract Sender {
         gas = vm.lastCallGas().used - uint64(vm.lastCallGas().refunded) + intrinsicGas(call);
     }
 
+    function sendWithTip(address account, address target, bytes memory call, uint256 tip) external {
+        vm.fee(PRICE);
+        vm.txGasPrice(PRICE + tip);
+        vm.prank(account, account);
+        (bool succeeded,) = target.call(call);
+        require(succeeded, "the call failed");
+    }
+
     /// @return gas of all calls, and of one copy of their arguments
     function addSeparately(
         FollowerRegistry follower,
@@ -90,6 +98,17 @@ contract FollowerGasTest is FollowerFixture {
         // The call of the oracle takes a little gas too.
         vm.assertLe(call.length * FEE_PER_BYTE, dataFee);
         vm.assertLe(dataFee, (call.length + 128) * FEE_PER_BYTE + 1000 * PRICE);
+    }
+
+    function test_onARollupAHighTipRaisesARefundOnlyALittle() public {
+        (uint32 number, Snapshots.Entry[] memory entries) = _announceLaunch(4);
+        bytes memory call = abi.encodeCall(follower.addKeys, (number, entries, _missingKeys(entries, 4)));
+        vm.etch(ORACLE, type(DataFeeOracle).runtimeCode);
+        uint256 start = vm.snapshotState();
+        uint256 plain = _refundOf(follower, call);
+        vm.revertToState(start);
+        sender.sendWithTip(KEEPER, address(follower), call, 2 gwei);
+        vm.assertTrue(plain < follower.refunded() && follower.refunded() <= plain * (PRICE + 0.05 gwei) / PRICE);
     }
 
     function test_manyCallsWithOneCopyOfTheEntriesEarnNoMoreThanTheyCost() public {

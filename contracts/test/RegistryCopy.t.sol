@@ -158,12 +158,13 @@ contract RegistryCopyTest {
     function test_noExpiryExceedsTheLifetime() public {
         vm.warp(1 days);
         _post(10, 16 days, 16 days);
-        (uint256[2][] memory keys, uint96[] memory stakes) = _state();
-        for (uint40 i = 0; i < 2; i++) {
-            vm.prank(OWNER);
-            vm.expectPartialRevert(RegistryCopy.LifetimeTooLong.selector);
-            copy.post(20, keys, stakes, 16 days + i, 16 days + 1 - i);
-        }
+        _post(20, 15 days - 1, 17 days);
+        (, uint40 previous) = copy.posted(10);
+        (, uint40 newest) = copy.posted(20);
+        vm.assertTrue(previous == 15 days && newest == 15 days - 1);
+        _post(30, 16 days, 0);
+        (, newest) = copy.posted(30);
+        vm.assertTrue(newest == 15 days);
     }
 
     function test_onlyTheOwnerPostsAndOnlyValidNewerSnapshots() public {

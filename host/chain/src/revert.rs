@@ -92,7 +92,7 @@ const OWN_ERRORS: &str = "
     NamedByAnother(address,address) NoData(uint80) NoPrice(bytes32) NoQuorums() NoSigners()
     NotEnrolled(address) OperatorSetFull(uint32) StakeExpired() AlreadyMaintained() NothingToMaintain() InvalidTerms()
     RefundRefused() NonSignersNotAscending() NoSnapshot(uint32) UnknownSnapshot(uint32) NotAnnouncer(address) NotAnnounced(uint32)
-    InvalidKey(bytes32) MissingKey(bytes32) LifetimeTooLong() NeedsHomeBlock()
+    InvalidKey(bytes32) MissingKey(bytes32) NeedsHomeBlock()
     NotAllowed(address) NotAnOperator(address) NotOnCurve() NotOwner(address) NotRegistered(address) NotTaskCreator(address)
     NoKeyRegistered(address) NotAllocationManager(address) OtherOperatorSet()
     AllCallsFailed() BatchBlockOutOfRange(uint32,uint32) BatchOutOfGas(uint256) NestedBatch() NotInBatch(bytes32)
