@@ -173,6 +173,8 @@ impl Follower {
                 self.pass(outcomes);
                 Step::Advanced
             }
+            // A mirror's answers have deadlines, and it limits its paid retries itself.
+            Err(failure) if matches!(self.plan, Plan::Mirror(_)) => Step::Failed(failure, READ_BACKOFF),
             Err(failure) => Step::Failed(failure, DELIVERY_BACKOFF),
         })
     }

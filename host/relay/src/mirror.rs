@@ -44,6 +44,10 @@ const MAX_DELIVERY_GAS: u64 = 15_000_000;
 const MAX_CALLDATA_BYTES: usize = 120 * 1024;
 /// The most answers that one round reads, and so that one transaction has.
 const MAX_ROUND_ANSWERS: usize = 256;
+/// The most certificates that one round finds undeliverable.
+const MAX_ROUND_GROUPS: usize = 16;
+/// A mirror of release 0.6 checks no deadline, so its answers wait this much longer for a snapshot.
+const FORMER_WAIT_SECONDS: u64 = 14 * 86_400;
 /// How often the relay notes a table, or looks after a follower.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(60);
 const DEVELOPMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -345,14 +349,27 @@ impl Mirror {
         answers: &[Answer],
         now: Duration,
     ) -> Result<Option<(u32, TransactionRequest)>, MirrorError> {
-        let unjudged: Vec<&Answer> =
-            answers.iter().filter(|answer| !self.verdicts.contains_key(&answer.index)).collect();
-        if self.tables.is_none() && !unjudged.is_empty() {
+        if self.tables.is_none() && answers.iter().any(|answer| !self.has_verdict(answer.index)) {
             let newest = self.snapshot_at(u32::MAX).await?;
             self.parked.refresh(newest, now);
         }
+        for _ in 0..MAX_ROUND_GROUPS {
+            let unjudged: Vec<&Answer> = answers.iter().filter(|answer| !self.has_verdict(answer.index)).collect();
+            let selected = self.parked.select(&unjudged, |answer| answer.index);
+            if selected.is_empty() {
+                break;
+            }
+            if let Some(delivery) = self.first_group(selected).await? {
+                return Ok(Some(delivery));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Does the same for the leading answers that share a certificate.
+    async fn first_group(&mut self, answers: Vec<&Answer>) -> Result<Option<(u32, TransactionRequest)>, MirrorError> {
         let mut group: Vec<&Answer> = Vec::new();
-        for answer in self.parked.select(&unjudged, |answer| answer.index).into_iter().take(MAX_ROUND_ANSWERS) {
+        for answer in answers.into_iter().take(MAX_ROUND_ANSWERS) {
             let index = answer.index;
             if group.first().is_some_and(|first| first.certificate != answer.certificate) {
                 break;
@@ -372,8 +389,9 @@ impl Mirror {
             match self.simulate(first, &group).await? {
                 Ok(data) => return Ok(Some((first.index, TransactionRequest::call(self.address, data)))),
                 Err(refusal @ Refusal::NoSnapshot(block)) => {
+                    let wait = if self.is_former_copy { FORMER_WAIT_SECONDS } else { 0 };
                     for answer in &group {
-                        match answer.question.deadline < self.chain_time {
+                        match answer.question.deadline.saturating_add(wait) < self.chain_time {
                             true => self.judge(answer.index, Outcome::Refused(refusal.to_string())),
                             false => self.parked.park(answer.index, block),
                         }

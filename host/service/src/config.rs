@@ -421,7 +421,7 @@ pub struct AvsConfig {
     /// Example: `upkeep-password = "upkeep.password"`
     pub upkeep_password: Option<PathBuf>,
     /// Daily (UTC) limit on what `upkeep-key` pays without a refund. It does so only in the last two days before the registry expires,
-    /// and for a transaction that reverts.
+    /// for a transaction that reverts, and to repeat a deposit that has failed.
     /// Default: `0.02 ether`.
     /// Example: `max-upkeep-per-day = "0.05 ether"`
     #[serde(default, with = "text")]

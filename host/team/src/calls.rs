@@ -102,6 +102,8 @@ sol! {
     function registry() returns (address);
     function quorums() returns (bytes);
     function thresholdPercentage() returns (uint8);
+    function logsCertificates() returns (bool);
+    function maxSpan() returns (uint32);
     function responseWindow() returns (uint64);
     function maxCallbackGas() returns (uint32);
     function avsMaxRequestBytes() returns (uint32);

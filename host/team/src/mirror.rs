@@ -20,7 +20,7 @@ use crate::calls as abi;
 use crate::create2::{self, FACTORY};
 use crate::file::presets;
 use crate::operators::Gap;
-use crate::operators::replica::Replica;
+use crate::operators::replica::{Replica, is_on_chain};
 use crate::operators::snapshot::{Snapshot, probe};
 use crate::simulation::{Call, decode, read_contract};
 use crate::team::{connect, read};
@@ -43,10 +43,8 @@ sol! {
         uint32 graceBlocks;
     }
 
-    function logsCertificates() returns (bool);
     function avsSchemaHash() returns (bytes32);
     function count() returns (uint32);
-    function maxSpan() returns (uint32);
     function operatorTableUpdater() returns (address);
 }
 
@@ -190,7 +188,17 @@ pub async fn plan(team: &Team, request: &Request, delivery: &Delivery) -> Result
             checker
         }
     };
-    lock.registry_copies.insert(chain_id.to_string(), checker);
+    // Mirrors of release 0.6 still trust their copy, which never expires.
+    if let Some(former) = lock.registry_copies.insert(chain_id.to_string(), checker).filter(|former| *former != checker)
+        && planner.chain.has_code(former).await?
+    {
+        lock.registry_copies.insert(format!("{chain_id}-former"), former);
+    }
+    for (_, former) in
+        lock.registry_copies.iter().filter(|(name, other)| is_on_chain(name, chain_id) && **other != checker)
+    {
+        planner.steps.extend(planner.replica(*former).gap().await?.steps);
+    }
     Ok(Plan { mirror, chain_id, replica: planner.replica(checker), steps: planner.steps, lock })
 }
 
@@ -231,7 +239,7 @@ impl Planner<'_> {
     /// Returns the settings of a new mirror.
     async fn settings(&self, artifact: &Artifact, grace_blocks: Option<u32>) -> Result<Home, MirrorError> {
         let avs = self.home.service_manager;
-        if self.home.ask_contract(&logsCertificatesCall {}).await? != Some(true) {
+        if !self.home.logs_certificates().await? {
             return Err(MirrorError::NoCertificates(avs));
         }
         if is_former(artifact) == (self.home.binding().await? == Binding::Finality) {
@@ -281,10 +289,13 @@ impl Planner<'_> {
     }
 
     async fn check_span(&self, mirror: Address) -> Result<(), MirrorError> {
-        let reads = vec![Call::of(mirror, &maxSpanCall {})];
+        let reads = vec![Call::of(mirror, &abi::maxSpanCall {})];
         let replies = read_contract(&self.chain, self.home.team.file.owner, &self.steps, mirror, reads).await?;
-        let spans =
-            self.home.ask_contract(&maxSpanCall {}).await?.zip(decode::<maxSpanCall>(replies.into_iter().next()));
+        let spans = self
+            .home
+            .ask_contract(&abi::maxSpanCall {})
+            .await?
+            .zip(decode::<abi::maxSpanCall>(replies.into_iter().next()));
         spans.filter(|(home, own)| home != own).map_or(Ok(()), |(home, _)| Err(MirrorError::OtherSpan(home)))
     }
 

@@ -187,6 +187,12 @@ impl Team {
                     let commands = if step.chain_id == self.chain.chain_id() { &mut on_chain } else { &mut on_source };
                     say(&format!("# {}\n{}", step.what, commands.command(&step.request)));
                 }
+                let [chain_id, source_id] = [&self.chain, &self.source].map(Chain::chain_id);
+                if chain_id != source_id {
+                    say(&format!(
+                        "# EIGENSHIFT_RPC is chain {chain_id}, and EIGENSHIFT_SOURCE_RPC is chain {source_id}."
+                    ));
+                }
                 say("# Nothing is sent yet. Set the URLs, and send these in order. With a Trezor, use --trezor.");
             }
             Delivery::Safe(path) => {

@@ -10,9 +10,10 @@ use serde::Serialize;
 pub use self::abi::Terms;
 use super::read;
 use super::snapshots::abi::{Span, spanAtCall};
-use super::snapshots::{Funds, Job, MAX_ENROLMENTS};
+use super::snapshots::{Funds, Job, MAX_ENROLMENTS, MAX_REFUNDED_TIP};
 use crate::calls::try_call;
 use crate::deploy::{FACTORY, init_code};
+use crate::development::is_development_chain;
 use crate::{Chain, Error, Header, TransactionRequest};
 
 const FOLLOWER: &str = include_str!("../../../../contracts/out/FollowerRegistry.json");
@@ -22,6 +23,8 @@ const ANNOUNCER: &str = include_str!("../../../../contracts/out/Announcer.json")
 pub const MESSENGER: Address = address!("0x4200000000000000000000000000000000000007");
 /// The follower refunds a tenth of the announcer's daily cap.
 pub const REFUND_DIVISOR: u64 = 10;
+/// `FollowerRegistry.MAX_ROLLUP_TIP`, in wei.
+const MAX_ROLLUP_TIP: u128 = 50_000_000;
 /// `Announcer.MIN_EXTENSION`.
 const MIN_EXTENSION_SECONDS: u64 = 86_400;
 /// Twice the sequencer drift: by then, the rollup must have executed a deposit.
@@ -31,7 +34,8 @@ const REPEAT_GAS: u64 = 1_000_000;
 /// For the deposit of a superseded snapshot.
 const SNAPSHOT_GAS: u64 = 400_000;
 /// Bounds what `announce` takes besides the portal's burn, in all and for each entry.
-const ANNOUNCE_GAS: (u64, u64) = (100_000, 10_000);
+const ANNOUNCE_GAS: (u64, u64) = (200_000, 7_000);
+const GWEI: u64 = 1_000_000_000;
 
 pub mod abi {
     #![allow(missing_docs, reason = "the macro's items mirror the contracts' interfaces")]
@@ -216,7 +220,8 @@ impl Follower {
     /// Returns the next transaction, on either chain, that gives mirrors a superseded snapshot. Nobody refunds it.
     #[eigenshift_env::boxed]
     pub async fn backfill(&self, home: &dyn Chain, chain: &dyn Chain, span: Span) -> Result<Option<Job>, Error> {
-        if span.untilBlock == 0 || self.has_expired(span) {
+        // The announcement of its successor will end it.
+        if span.untilBlock == 0 || span.number >= self.announced || self.has_expired(span) {
             return Ok(None);
         }
         match self.known(chain, span.number).await? {
@@ -248,9 +253,13 @@ impl Follower {
         deposit_gas: u64,
     ) -> Result<Job, Error> {
         let data = abi::announceCall { number, gasLimit: deposit_gas }.abi_encode();
-        let gas = deposit_gas + ANNOUNCE_GAS.0 + ANNOUNCE_GAS.1 * self.entries(home, number).await?.len() as u64;
+        // The portal burns gas that is worth a gwei for each of the deposit's, unless deposits are congested.
+        let base_fee = home.gas_price().await?.map_or(0, |price| u64::try_from(price.base_fee).unwrap_or(u64::MAX));
+        let gas = deposit_gas * GWEI / base_fee.max(GWEI)
+            + ANNOUNCE_GAS.0
+            + ANNOUNCE_GAS.1 * self.entries(home, number).await?.len() as u64;
         let request = TransactionRequest::call(self.announcer, data);
-        Ok(Job { what, chain_id: home.chain_id(), request, gas, allowance: U256::ZERO })
+        Ok(Job { what, chain_id: home.chain_id(), request, gas, allowance: U256::ZERO, max_tip: 0, is_urgent: true })
     }
 
     /// `hash` is the announced one.
@@ -275,6 +284,7 @@ impl Follower {
             true => ("adopt the announced stake", abi::adoptCall { number, contents }.abi_encode()),
             false => ("add keys to the follower", abi::addKeysCall { number, contents, keys }.abi_encode()),
         };
-        Job::simulate(chain, at, what, self.address, data).await
+        let max_tip = if is_development_chain(chain.chain_id()) { MAX_REFUNDED_TIP } else { MAX_ROLLUP_TIP };
+        Ok(Job::simulate(chain, at, what, self.address, data).await?.map(|job| Job { max_tip, ..job }))
     }
 }

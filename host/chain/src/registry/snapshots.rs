@@ -21,7 +21,7 @@ const MAX_ALLOCATIONS: usize = 600;
 /// In one transaction. Each takes a million gas under Amsterdam.
 pub const MAX_ENROLMENTS: usize = 8;
 /// `UpkeepRefunds.MAX_TIP`, in wei.
-const MAX_REFUNDED_TIP: u128 = 2_000_000_000;
+pub(super) const MAX_REFUNDED_TIP: u128 = 2_000_000_000;
 /// A renewal is due before this, whatever the registry's grace is.
 const WARNING_SECONDS: u64 = 60 * 3600;
 
@@ -184,6 +184,10 @@ pub struct Job {
     pub gas: u64,
     /// The most that is refunded, in wei.
     pub allowance: U256,
+    /// The highest tip that is refunded, in wei.
+    pub max_tip: u128,
+    /// Whether no refund will ever cover it, so that waiting gains nothing.
+    pub is_urgent: bool,
 }
 
 impl Job {
@@ -200,7 +204,15 @@ impl Job {
             Err(Error::Reverted(reason)) if reason[..] == abi::NothingToMaintain::SELECTOR => return Ok(None),
             reply => decode::<abi::maintainCall>(contract, &reply?)?,
         };
-        Ok(Some(Self { what, chain_id: chain.chain_id(), request, gas: reply.gasUsed, allowance: reply.allowance }))
+        Ok(Some(Self {
+            what,
+            chain_id: chain.chain_id(),
+            request,
+            gas: reply.gasUsed,
+            allowance: reply.allowance,
+            max_tip: MAX_REFUNDED_TIP,
+            is_urgent: false,
+        }))
     }
 
     /// What it costs if it is mined in the next block, whose base fee may be an eighth higher.
@@ -212,7 +224,7 @@ impl Job {
     /// The part of [`Self::cost`] that is not refunded.
     #[must_use]
     pub fn loss(&self, price: GasPrice) -> U256 {
-        let refunded = self.cost(GasPrice { tip: price.tip.min(MAX_REFUNDED_TIP), ..price });
+        let refunded = self.cost(GasPrice { tip: price.tip.min(self.max_tip), ..price });
         self.cost(price) - refunded.min(self.allowance)
     }
 }
@@ -377,6 +389,8 @@ mod tests {
             request: TransactionRequest::default(),
             gas: 10,
             allowance: U256::from(allowance),
+            max_tip: MAX_REFUNDED_TIP,
+            is_urgent: false,
         };
         let price = GasPrice { base_fee: 80, tip: 10 };
         assert_eq!([1000, 999].map(|allowance| job(allowance).loss(price)), [0, 1].map(U256::from));

@@ -1,13 +1,15 @@
 //! Simulates a delivery to a mirror whose checker has snapshots of the home's operators: a `FollowerRegistry` or a `RegistryCopy`.
 
+use std::time::Duration;
+
 use alloy_sol_types::SolValue;
-use eigenshift_chain::calls::try_call;
 use eigenshift_chain::source::search::header;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Bytes, Registry, U256, keccak256};
 
 use super::{Mirror, MirrorError, Refusal, Simulation, abi, proof, read};
 
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The errors that another snapshot could avoid.
 const STAKE_ERRORS: [&str; 7] = [
     "EmptyQuorum(uint8)",
@@ -38,15 +40,19 @@ impl Mirror {
             snapshots.dedup();
         }
         for snapshot in snapshots.into_iter().filter(|snapshot| *snapshot != 0) {
-            let stakes = abi::hasStakeCall { snapshot, keys: proof::non_signers(&call.proof) };
-            let has_stake = try_call(&self.chain, self.checker, stakes, self.judged_at.hash).await?;
-            let trimmed = proof::with_stake(&call.proof, &has_stake.unwrap_or_default());
+            let mut trimmed = call.proof.clone();
+            // The home of a follower accepts no non-signers without stake.
+            if self.bridge.is_none() {
+                let stakes = abi::hasStakeCall { snapshot, keys: proof::non_signers(&call.proof) };
+                trimmed =
+                    proof::with_stake(&trimmed, &read(&self.chain, self.checker, stakes, self.judged_at.hash).await?);
+            }
             if let Some(simulation) = self.try_snapshot(&call, snapshot, &trimmed).await? {
                 return Ok(simulation);
             }
             // A follower gets the change within minutes.
             if self.bridge.is_none()
-                && let Some(completed) = proof::with_non_signers(&trimmed, self.departed(snapshot, block).await?)
+                && let Some(completed) = proof::with_non_signers(&trimmed, self.departed(snapshot, block).await)
                 && let Some(simulation) = self.try_snapshot(&call, snapshot, &completed).await?
             {
                 return Ok(simulation);
@@ -70,18 +76,15 @@ impl Mirror {
 
     /// Returns the keys that the snapshot has, and the home had no longer at `block`. As non-signers, they let an answer count before the
     /// owner has posted their departure.
-    async fn departed(&self, snapshot: u32, block: u32) -> Result<Vec<[U256; 2]>, MirrorError> {
+    async fn departed(&self, snapshot: u32, block: u32) -> Vec<[U256; 2]> {
         let keys = async {
             let present = self.home_keys(block).await?;
             let mut keys = self.home_keys(snapshot).await?;
             keys.retain(|key| !present.contains(key));
             Ok::<_, Error>(keys)
         };
-        match keys.await {
-            Err(error) if error.is_transient() => Err(error.into()),
-            // The answer then waits for the owner.
-            keys => Ok(keys.unwrap_or_default()),
-        }
+        // The answer waits instead, so that it holds up no other. The next search of the history continues this one.
+        self.home.env.timeout(HISTORY_TIMEOUT, Box::pin(keys)).await.and_then(Result::ok).unwrap_or_default()
     }
 
     async fn home_keys(&self, block: u32) -> Result<Vec<[U256; 2]>, Error> {

@@ -145,14 +145,21 @@ impl Upkeep {
             let members: Vec<Address> =
                 handle.status().members.iter().filter(|member| !member.down).map(|member| member.operator).collect();
             let earlier = std::mem::take(&mut status.warnings);
-            let state = State::of(&*self.source, &*self.chain, self.set).await;
+            let mut state = State::of(&*self.source, &*self.chain, self.set).await;
             match &state {
                 Ok(state) => status = status_of(state),
                 Err(error) => status.warnings.push(UpkeepError::Chain(error.clone()).to_string()),
             }
+            if state.is_err() && self.set.follower.is_some() {
+                // An outage of the rollup must not let the registry lapse too.
+                state = State::read(&*self.source, self.set.registry).await;
+            }
             for progress in &mut sides {
                 let has_turn = std::mem::take(&mut progress.has_turn);
-                let Ok(state) = &state else { continue };
+                let Some(state) = state.as_ref().ok().filter(|state| state.follower.is_some() || !progress.is_follower)
+                else {
+                    continue;
+                };
                 let outcome = self.check(state, &members, has_turn, progress, interval).await;
                 status.warnings.extend(outcome.err().map(|error| error.to_string()));
             }
@@ -191,7 +198,7 @@ impl Upkeep {
         let view = View {
             rank: if has_turn { 0 } else { rank(members, self.operator, state.sequence) },
             checks,
-            seconds_left: state.seconds_left(),
+            seconds_left: if job.is_urgent { 0 } else { state.seconds_left() },
             loss: job.loss(price).saturating_sub(pending.loss),
             lost_today: self.lost_on(day).await,
             limit: self.limit,
@@ -226,10 +233,11 @@ impl Upkeep {
 
     /// At home, a refunded refresh comes first, because its snapshot would outdate an announcement.
     async fn job(&self, state: &State, is_follower: bool, price: GasPrice) -> Result<Option<Job>, Error> {
-        let Some(follower) = &state.follower else { return state.next_job(&*self.source, price).await };
-        if is_follower {
-            return follower.adoption(&*self.source, &*self.chain).await;
-        }
+        let follower = match (&state.follower, is_follower) {
+            (Some(follower), true) => return follower.adoption(&*self.source, &*self.chain).await,
+            (Some(follower), false) => follower,
+            (None, _) => return state.next_job(&*self.source, price).await,
+        };
         match state.next_job(&*self.source, price).await {
             Ok(Some(job)) if job.loss(price).is_zero() => Ok(Some(job)),
             own => follower.announcement(&*self.source, &*self.chain).await?.map_or(own, |job| Ok(Some(job))),

@@ -8,7 +8,7 @@ use eigenshift_chain::registry::snapshots::{MAX_ENROLMENTS, State};
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry, U256};
 
-use super::replica::{self, Replica};
+use super::replica::{self, Lag, Replica};
 use super::snapshot::{Snapshot, newest_time};
 use super::weights::{Margin, margin};
 use super::{RosterError, deregister};
@@ -142,15 +142,25 @@ async fn update_mirrors(
 ) -> Result<Phase, RosterError> {
     let mut phase = Phase::Finished;
     let mut delivered = Delivered::Mined;
-    for mirror in replica::recorded(home, lock).await? {
-        let mut lag = mirror.gap().await?.lag;
-        if let Some(replica) = mirror.replica.as_ref().filter(|_| lag.is_some() && delivered == Delivered::Mined) {
+    for mirror in replica::recorded(home, lock).await {
+        let mut lag = mirror.gap().await.lag;
+        let can_update = lag.as_ref().is_some_and(|lag| !matches!(lag, Lag::Unreadable(_)));
+        if let Some(replica) = mirror.replica.as_ref().ok().filter(|_| can_update && delivered == Delivered::Mined) {
             (lag, delivered) = replica.update(delivery, wait).await?;
         }
         if let Some(lag) = lag {
-            (home.team.progress)(&format!("the mirror on chain {} is unfinished: {lag}", mirror.chain_id));
+            (home.team.progress)(&format!("the mirror on chain {} is unfinished: {lag}", mirror.name));
             phase = Phase::Mirroring;
         }
+    }
+    if lock.registry_copies.is_empty() && home.logs_certificates().await? {
+        (home.team.progress)(
+            "warning: the lock file records no mirror: if there is one, run `eigenshift team mirror` for it",
+        );
+    } else if phase == Phase::Finished && !lock.registry_copies.is_empty() {
+        (home.team.progress)(
+            "a mirror still accepts what the former operators sign with their former threshold, for a day by default",
+        );
     }
     Ok(phase)
 }

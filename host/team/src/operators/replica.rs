@@ -8,6 +8,7 @@ use alloy_sol_types::sol;
 use eigenshift_chain::registry::follower::{Follower, abi::announcerCall};
 use eigenshift_chain::registry::table;
 use eigenshift_chain::{Chain, Error, EthereumChain};
+use eigenshift_release::descriptor::printable;
 use eigenshift_types::{Address, Registry, TableRegistry};
 use serde::Serialize;
 
@@ -16,7 +17,9 @@ use crate::calls as abi;
 use crate::team::{connect, read};
 use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const BRIDGE_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Each look at a copy reads a response window's logs.
+const FINALITY_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// A follower needs 27 rounds for 200 new keys.
 const MAX_ROUNDS: usize = 64;
 
@@ -30,13 +33,15 @@ sol! {
 pub enum Lag {
     #[error("it is not checked: give an endpoint of that chain with --mirror-rpc")]
     NoEndpoint,
+    #[error("it cannot be checked: {0}")]
+    Unreadable(String),
     #[error("its checker is not deployed: finish `eigenshift team mirror`, or delete its line in the lock file")]
     NotDeployed,
     #[error("it lacks a change of the operators or stakes: run `eigenshift team mirror`")]
     Outdated,
     #[error("it lacks a change that is not finalized yet: run `eigenshift team mirror` once it is")]
     AwaitsFinality,
-    #[error("the newest snapshot is on its way through the bridge, which takes minutes while the relay runs")]
+    #[error("the newest snapshot is on its way through the bridge, which takes minutes while a relay runs")]
     Bridging,
     #[error("EigenLayer has not transported the newest operator table there")]
     AwaitsTable,
@@ -73,31 +78,42 @@ pub(crate) struct Replica {
 
 /// The mirrors that the lock records on one chain.
 pub(crate) struct Recorded {
-    pub chain_id: String,
+    /// Its key in the lock: the chain id, which may be followed by a hyphen and a label.
+    pub name: String,
     pub checker: Address,
-    /// `None` without an endpoint.
-    pub replica: Option<Replica>,
+    pub replica: Result<Replica, Lag>,
+}
+
+pub(crate) fn is_on_chain(name: &str, chain_id: u64) -> bool {
+    name.split('-').next() == Some(&chain_id.to_string())
 }
 
 /// Matches the lock's mirrors with the team's endpoints. The chain where operators register needs no further one.
-pub(crate) async fn recorded(home: &Snapshot<'_>, lock: &Lock) -> Result<Vec<Recorded>, TeamError> {
+pub(crate) async fn recorded(home: &Snapshot<'_>, lock: &Lock) -> Vec<Recorded> {
     let mut chains = vec![home.team.source.clone()];
+    let mut missing = Lag::NoEndpoint;
     for url in &home.team.mirror_rpcs {
-        chains.push(connect(&home.team.env, "--mirror-rpc", url, None).await?);
+        match connect(&home.team.env, "--mirror-rpc", url, None).await {
+            Ok(chain) => chains.push(chain),
+            Err(error) => missing = Lag::Unreadable(printable(&error.to_string())),
+        }
     }
-    let locate = |(chain_id, &checker): (&String, &Address)| {
-        let chain = chains.iter().rfind(|chain| chain.chain_id().to_string() == *chain_id);
-        let replica = chain.map(|chain| Replica::of_mirror(home, chain, checker));
-        Recorded { chain_id: chain_id.clone(), checker, replica }
+    let locate = |(name, &checker): (&String, &Address)| {
+        let chain = chains.iter().rfind(|chain| is_on_chain(name, chain.chain_id()));
+        let replica = chain.map(|chain| Replica::of_mirror(home, chain, checker)).ok_or_else(|| missing.clone());
+        Recorded { name: printable(name), checker, replica }
     };
-    Ok(lock.registry_copies.iter().map(locate).collect())
+    lock.registry_copies.iter().map(locate).collect()
 }
 
 impl Recorded {
-    pub(crate) async fn gap(&self) -> Result<Gap, Error> {
+    /// One chain's failure must not hide the others.
+    pub(crate) async fn gap(&self) -> Gap {
         match &self.replica {
-            Some(replica) => replica.gap().await,
-            None => Ok(Gap::of(Lag::NoEndpoint)),
+            Ok(replica) => {
+                replica.gap().await.unwrap_or_else(|error| Gap::of(Lag::Unreadable(printable(&error.to_string()))))
+            }
+            Err(lag) => Gap::of(lag.clone()),
         }
     }
 }
@@ -133,25 +149,39 @@ impl Replica {
     /// also waits for the bridge and for finality.
     #[eigenshift_env::boxed]
     pub(crate) async fn update(&self, delivery: &Delivery, wait: bool) -> Result<(Option<Lag>, Delivered), TeamError> {
+        let wait = wait && !matches!(delivery, Delivery::DryRun);
         let mut rounds = 0;
+        let mut has_waited = false;
         loop {
-            let Gap { lag, steps, .. } = self.gap().await?;
-            if steps.is_empty() || rounds == MAX_ROUNDS {
-                let is_transient = steps.is_empty() && matches!(lag, Some(Lag::Bridging | Lag::AwaitsFinality));
-                if !wait || !is_transient || matches!(delivery, Delivery::DryRun) {
-                    return Ok((lag, Delivered::Mined));
+            let gap = match self.gap().await {
+                Err(error) if has_waited && error.is_transient() => Gap::of(Lag::Bridging),
+                gap => gap?,
+            };
+            // A node or the relay would be faster than a Safe, whose batch would then revert.
+            let is_left_to_others = wait && gap.is_bridged && !matches!(delivery, Delivery::Key(_));
+            if gap.steps.is_empty() || is_left_to_others || rounds == MAX_ROUNDS {
+                let interval = match &gap.lag {
+                    Some(Lag::Bridging) if wait => BRIDGE_POLL_INTERVAL,
+                    Some(Lag::AwaitsFinality) if wait => FINALITY_POLL_INTERVAL,
+                    _ => return Ok((gap.lag, Delivered::Mined)),
+                };
+                if !std::mem::replace(&mut has_waited, true) {
+                    let chain_id = self.team.chain.chain_id();
+                    (self.team.progress)(&format!(
+                        "waiting until chain {chain_id} can follow; it is safe to interrupt this command"
+                    ));
                 }
-                self.team.env.clock.sleep(POLL_INTERVAL).await;
+                self.team.env.clock.sleep(interval).await;
                 continue;
             }
             rounds += 1;
-            match self.team.deliver("follow the stake", &steps, delivery).await {
-                Ok(Delivered::HandedOver) => return Ok((lag, Delivered::HandedOver)),
+            match self.team.deliver("follow the stake", &gap.steps, delivery).await {
+                Ok(Delivered::HandedOver) => return Ok((gap.lag, Delivered::HandedOver)),
                 Ok(Delivered::Mined) => {}
                 Err(error) => {
                     // Unless a node or the relay was faster.
-                    let data = |steps: &[Step]| steps.first().map(|step| step.request.data.clone());
-                    if data(&self.gap().await?.steps) == data(&steps) {
+                    let data = |gap: &Gap| gap.steps.first().map(|step| step.request.data.clone());
+                    if !gap.is_bridged || data(&self.gap().await?) == data(&gap) {
                         return Err(error);
                     }
                 }

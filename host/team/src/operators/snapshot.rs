@@ -153,6 +153,11 @@ impl<'a> Snapshot<'a> {
         probe(&self.team.chain, self.service_manager, call, self.head.block.hash).await
     }
 
+    /// Whether the contract can have mirrors.
+    pub(crate) async fn logs_certificates(&self) -> Result<bool, Error> {
+        Ok(self.ask_contract(&abi::logsCertificatesCall {}).await? == Some(true))
+    }
+
     pub(crate) async fn binding(&self) -> Result<Binding, Error> {
         // Unlike `Binding::read`, this allows for endpoints that report a revert as a refusal.
         Ok(match self.ask_contract(&avsSchemaOfCall { index: 0 }).await? {

@@ -78,9 +78,9 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         }
     }
     let mut mirrors = Vec::new();
-    for mirror in replica::recorded(&snapshot, &lock).await? {
-        let gap = mirror.gap().await?;
-        mirrors.push(MirrorFacts { chain_id: printable(&mirror.chain_id), checker: mirror.checker, gap });
+    for mirror in replica::recorded(&snapshot, &lock).await {
+        let gap = mirror.gap().await;
+        mirrors.push(MirrorFacts { chain_id: mirror.name, checker: mirror.checker, gap });
     }
     let binding = snapshot.binding().await?;
     let delay = answer_delay_ms(&team.chain, file.chain_id, settings.confirmations, binding, snapshot.block_time);
@@ -210,6 +210,7 @@ async fn contract(snapshot: &Snapshot<'_>, binding: Binding) -> Result<ContractF
         has_base: response_window_seconds.is_some() && max_callback_gas.is_some(),
         checks_block_hash: binding == Binding::BlockHash,
         has_fees: snapshot.has_fees().await?,
+        logs_certificates: snapshot.logs_certificates().await?,
     })
 }
 

@@ -106,6 +106,8 @@ pub struct ContractFacts {
     /// Whether it refuses an answer from an orphaned block, and needs no finality for mirrors.
     pub checks_block_hash: bool,
     pub has_fees: bool,
+    /// Whether it can have mirrors.
+    pub logs_certificates: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]

@@ -69,8 +69,11 @@ pub(super) fn mirrors(facts: &Facts) -> Outcome {
     match problems.iter().map(|(is_failure, _)| *is_failure).max() {
         Some(true) => failure(text, MIRROR_FIX),
         Some(false) => warning(text, MIRROR_FIX),
-        None if facts.mirrors.is_empty() => ok("the lock file records none"),
-        None => ok("each one matches the registry"),
+        None if !facts.mirrors.is_empty() => ok("each one matches the registry"),
+        None if facts.contract.logs_certificates => {
+            unchecked("the lock file records none", "if there is one, run `eigenshift team mirror` for it")
+        }
+        None => ok("the contract can have none"),
     }
 }
 

@@ -81,6 +81,7 @@ fn ready() -> Facts {
             has_base: true,
             checks_block_hash: true,
             has_fees: true,
+            logs_certificates: false,
         },
         questions: QuestionFacts::default(),
         schema: SchemaFacts {
@@ -176,6 +177,7 @@ type Case = (fn(&mut Facts), &'static [(&'static str, Verdict)]);
 
 const CASES: &[Case] = &[
     (|_| {}, &[]),
+    (|f| f.contract.logs_certificates = true, &[("mirrors", CheckYourself)]),
     (|f| _ = mirror(f, None, 3), &[]),
     (|f| _ = mirror(f, None, 2), &[("mirrors", Warning)]),
     (|f| _ = mirror(f, None, 0), &[("mirrors", Failure)]),

@@ -4,6 +4,7 @@ use alloy_primitives::{Address, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_chain::deploy::{FACTORY, init_code};
 use eigenshift_testing::chain::safe::read;
+use eigenshift_testing::process::free_port;
 use eigenshift_types::Bytes;
 
 use super::{DAY_SECONDS, Side, World, artifact, wallet};
@@ -12,6 +13,8 @@ const UPDATE: &str = "mirror --to $away --key owner.key --yes";
 
 sol! {
     function deregister();
+    function avsSchemaHash() returns (bytes32);
+    function thresholdPercentage() returns (uint16);
     function snapshotAt(uint32 homeBlock) returns (uint32);
     function hasStake(uint32 snapshot, uint256[2][] keys) returns (bool[]);
 }
@@ -62,6 +65,7 @@ impl World {
         let said = self.eject(3, "");
         assert!(said.contains("mirror on chain 31338 is unfinished") && !said.contains("is finished"), "{said}");
         assert!(self.status("").contains("--mirror-rpc") && self.counts_at_copy(3).await);
+        assert!(self.status(&format!("--mirror-rpc http://127.0.0.1:{}", free_port())).contains("cannot be checked"));
         assert!(!self.run("status").out.contains("no ejected operator can sign"));
         assert!(self.eject(3, "--mirror-rpc $away").contains("the ejection is finished"));
         assert!(!self.counts_at_copy(3).await);
@@ -115,8 +119,9 @@ async fn long_a_deployed_mirror_of_the_previous_release_keeps_getting_snapshots_
         FACTORY.create2_from_code(salt.0, code)
     };
     let copy = deploy("RegistryCopy-0.6", world.away.owner.address().abi_encode()).await;
-    let schema = read(&world.home.setup(), world.contract, &eigenshift_team::mirror::avsSchemaHashCall {}).await;
-    let home = (U256::from(31_337), world.contract, schema, Bytes::from([0]), 66_u16, 0_u32, 7200_u32);
+    let schema = read(&world.home.setup(), world.contract, &avsSchemaHashCall {}).await;
+    let threshold = read(&world.home.setup(), world.contract, &thresholdPercentageCall {}).await;
+    let home = (U256::from(31_337), world.contract, schema, Bytes::from([0]), threshold, 0_u32, 7200_u32);
     let mirror = deploy("CountingMirror-0.6", (copy, home).abi_encode_params()).await;
     let mut lock = world.team.lock().unwrap();
     lock.registry_copies.insert("31338".to_owned(), copy);

@@ -123,10 +123,12 @@ async fn feature_a_relay_keeps_a_mirrors_follower_current_through_skips_failed_d
     world.allocate(1, 13).await;
     let later = world.single().await;
     let _relay = world.relay("one", mirror);
-    bridge.rollup.execute(world.until_deposit(&mut bridge).await).await.unwrap();
+    let deposit = world.until_deposit(&mut bridge).await;
+    bridge.rollup.execute(deposit).await.unwrap();
     world.until_delivered(mirror, later).await;
     assert!(world.runs(mirror, skipped).await.is_zero());
-    bridge.rollup.execute(world.until_deposit(&mut bridge).await).await.unwrap();
+    let deposit = world.until_deposit(&mut bridge).await;
+    bridge.rollup.execute(deposit).await.unwrap();
     world.until_delivered(mirror, skipped).await;
 
     // One reorg drops an announcement, and another one an adoption.
@@ -247,7 +249,8 @@ async fn long_a_follower_has_the_registrys_operators_up_to_200_and_none_after_th
     let follower = Follower::read(&home.chain, &away.chain, address).await.unwrap();
     send(&home, &follower.job(&home.chain, &away.chain).await.unwrap().unwrap().request).await;
     home.advance_clock(7 * DAY_SECONDS + 60).await;
-    away.advance_clock(9 * DAY_SECONDS + 120).await;
+    let behind = home.chain.head().await.unwrap().timestamp - away.chain.head().await.unwrap().timestamp;
+    away.advance_clock(behind).await;
     bridge.carry(&home.chain).await.unwrap();
     let late = Follower::read(&home.chain, &away.chain, address).await.unwrap();
     assert!(late.expiry > follower.expiry && operators(&away, Some(address)).await.is_empty());

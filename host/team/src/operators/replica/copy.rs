@@ -32,7 +32,6 @@ sol! {
     event StakeChanged(bytes32 indexed id, uint8 indexed quorum, uint96 stake);
     event SnapshotAdded(uint32 indexed number, uint96 total);
     function totalStakeAt(uint8 quorum, uint32 blockNumber) returns (uint96);
-    function maxSpan() returns (uint32);
 
     function post(uint32 homeBlock, uint256[2][] keys, uint96[] stakes, uint40 validUntil, uint40 previousUntil);
     function snapshotAt(uint32 homeBlock) returns (uint32);
@@ -132,7 +131,7 @@ impl Home<'_> {
         changes.extend((first > posted).then_some(first));
         if changes.len() > 1 {
             // Otherwise an operator could leave and return in every block, at the owner's cost.
-            let span = u64::from(read(self.chain, self.contract, &maxSpanCall {}, self.head.block.hash).await?);
+            let span = u64::from(read(self.chain, self.contract, &abi::maxSpanCall {}, self.head.block.hash).await?);
             let asked =
                 self.blocks_with(self.contract, &[Asked::SIGNATURE_HASH], from.saturating_sub(span), last).await?;
             changes = with_questions(&changes, &asked, span);
