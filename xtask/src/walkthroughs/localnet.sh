@@ -65,12 +65,11 @@ check_launch_file() {
     mkdir -p out/MyAvs.sol
     cp eigenshift/testing/support/contracts/out/PaidSquares.json out/MyAvs.sol/MyAvs.json
     echo 'artifact = "out/MyAvs.sol/MyAvs.json"' > contract.toml
-    local account=0x2222222222222222222222222222222222222222 network=(--network base)
-    [ "$1" != stake-registry ] || network=(--network ethereum --min-stake "1 ether")
-    eigenshift team init "${network[@]}" --id my-avs --owner $account --publisher $account --operator $account --slasher none \
+    local account=0x2222222222222222222222222222222222222222
+    eigenshift team init --network base --id my-avs --owner $account --publisher $account --operator $account --slasher none \
         --channel oci://registry.example.org/team/my-avs:stable --metadata-url https://example.org/my-avs.json \
-        --strategy 0x93c4b944D05dfe6df7645A86cd2206016c51564D
-    sed -i "s/^registry-kind = .*/registry-kind = \"$1\"/" launch.toml
+        --strategy 0x93c4b944D05dfe6df7645A86cd2206016c51564D --min-stake "1 ether"
+    [ "$1" = stake-registry ] || sed -i -e "s/^registry-kind = .*/registry-kind = \"$1\"/" -e '/^min-stake/d' launch.toml
     echo 'checker = "0x1111111111111111111111111111111111111111"' > launch.lock
     sha256sum launch.toml launch.lock > before
 

@@ -106,7 +106,7 @@ fn commands() -> (Commands, Commands) {
     };
     for (path, text) in documents() {
         // `cargo xtask test operators` runs every line of these pages.
-        let is_run = path.ends_with("web-service.md") || path.ends_with("tutorial.md");
+        let is_run = ["web-service.md", "tutorial.md", "rollup.md"].iter().any(|page| path.ends_with(page));
         let text = text.replace("\\\n", " ");
         let blocks = markdown::blocks(&text);
         for line in blocks.iter().filter(|block| block.info == "sh").flat_map(|block| &block.lines) {

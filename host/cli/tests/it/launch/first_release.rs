@@ -122,6 +122,7 @@ fn without_a_terminal_init_names_each_missing_flag() {
         ("--publisher", address.as_str()),
         ("--channel", "oci://registry.example.org/team/my-avs:stable"),
         ("--strategy", address.as_str()),
+        ("--min-stake", "1 ether"),
         ("--slasher", "none"),
         ("--metadata-url", "https://example.org/my-avs.json"),
         ("--operator", address.as_str()),
