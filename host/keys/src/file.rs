@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
-use eigenshift_bls::{Curve, SecretKey};
+use eigenshift_bls::{Curve, Scheme, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_config::lookalikes::Lookalike;
 use eigenshift_env::files::{decode, read_zeroizing, warn_if_world_readable};
 use zeroize::Zeroizing;
 
 use super::KeyError;
+use super::once::{Input, recall, remember};
 use super::password::Password;
 
 /// The content of a key file.
@@ -60,12 +61,14 @@ pub fn keystore_error(path: &Path, error: KeystoreError) -> KeyError {
     KeyError::Keystore { path: path.to_owned(), error }
 }
 
-/// Opens a key file. `plain` builds the key from an unencrypted secret. `parse` must reject files of another type, so that the user
-/// is not prompted for the password of the wrong file.
+/// Opens a key file. `plain` builds the key from its secret, which `secret_of` returns. `parse` must reject files of another type, so
+/// that the user is not prompted for the password of the wrong file.
 fn open<File, Key>(
     path: &Path,
     password: Password<'_>,
+    scheme: Scheme,
     plain: impl FnOnce(&[u8; 32]) -> Option<Key>,
+    secret_of: fn(&Key) -> Zeroizing<[u8; 32]>,
     parse: impl FnOnce(&[u8]) -> Result<File, KeystoreError>,
     decrypt: impl Fn(&File, &str) -> Result<Key, KeystoreError>,
 ) -> Result<Key, KeyError> {
@@ -75,6 +78,10 @@ fn open<File, Key>(
         Content::Encrypted(json) => {
             let file = parse(&json).map_err(|error| keystore_error(path, error))?;
             let password_text = password.get(path)?;
+            let input = Input { json, password: password_text.clone(), scheme };
+            if let Some(key) = recall(&input).and_then(|secret| plain(&secret)) {
+                return Ok(key);
+            }
             match decrypt(&file, &password_text) {
                 // Release 0.1 encrypted keys with the password file's byte order mark.
                 Err(KeystoreError::WrongPassword { .. }) => {
@@ -82,6 +89,7 @@ fn open<File, Key>(
                 }
                 result => result,
             }
+            .inspect(|key| remember(input, Box::new(secret_of(key))))
             .map_err(|error| match error {
                 KeystoreError::WrongPassword { .. } if password_text.contains('\n') => {
                     KeyError::PasswordLines(path.to_owned())
@@ -97,18 +105,41 @@ fn open<File, Key>(
 
 /// Opens the key of an Ethereum account. Decrypting takes a second, and blocks.
 pub fn account(path: &Path, password: Password<'_>) -> Result<Wallet, KeyError> {
-    open(path, password, |secret| Wallet::from_bytes(secret).ok(), AccountKeystore::parse, Wallet::open)
+    let plain = |secret: &[u8; 32]| Wallet::from_bytes(secret).ok();
+    open(path, password, Scheme::Ecdsa, plain, Wallet::to_bytes, AccountKeystore::parse, Wallet::open)
 }
 
 /// Opens a BLS key. Decrypting takes a second, and blocks.
 pub fn bls(path: &Path, curve: Curve, password: Password<'_>) -> Result<SecretKey, KeyError> {
     let plain = |secret: &[u8; 32]| SecretKey::from_bytes(curve, secret).ok();
-    open(path, password, plain, Keystore::parse, |file, password| file.open(password, curve))
+    open(path, password, curve.into(), plain, SecretKey::to_bytes, Keystore::parse, |file, password| {
+        file.open(password, curve)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_decrypted_once_for_each_password_and_scheme_and_only_within_the_scope() {
+        let key_file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(key_file.path(), "{}").unwrap();
+        let decryptions = std::cell::Cell::new(0);
+        let decrypt = |(): &(), _: &str| {
+            decryptions.set(decryptions.get() + 1);
+            Ok([decryptions.get(); 32])
+        };
+        let read = |ask, scheme| {
+            let password = Password::Interactive { file: None, ask };
+            open(key_file.path(), password, scheme, |key| Some(*key), |key| (*key).into(), |_| Ok(()), decrypt).unwrap()
+                [0]
+        };
+        let [one, two]: [fn(&Path) -> _; 2] = [|_| Ok("1".to_owned().into()), |_| Ok("2".to_owned().into())];
+        let (ecdsa, bls) = (Scheme::Ecdsa, Curve::Bn254.into());
+        let keys = crate::decrypting_once(|| [read(one, ecdsa), read(two, ecdsa), read(one, bls), read(one, ecdsa)]);
+        assert_eq!((keys, read(one, ecdsa), read(one, ecdsa)), ([1, 2, 3, 1], 4, 5));
+    }
 
     #[test]
     fn a_plain_key_has_64_hexadecimal_digits() {

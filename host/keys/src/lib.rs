@@ -9,12 +9,14 @@
 
 mod error;
 mod file;
+mod once;
 pub mod password;
 
 use std::sync::OnceLock;
 
 pub use error::KeyError;
 pub use file::{Content, account, bls, keystore_error, parse_plain_secret, read};
+pub use once::decrypting_once;
 
 static WARNINGS: OnceLock<fn(&str)> = OnceLock::new();
 

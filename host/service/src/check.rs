@@ -110,7 +110,8 @@ pub(crate) fn read_all_avs_files(config: &Config, new_host: NewHost) -> Vec<Resu
         keys.push((avs, key));
         Ok(files)
     };
-    let mut all: Vec<Result<AvsFiles, Vec<FilesError>>> = config.avss.iter().map(read).collect();
+    let mut all: Vec<Result<AvsFiles, Vec<FilesError>>> =
+        eigenshift_keys::decrypting_once(|| config.avss.iter().map(read).collect());
     let accounts: Vec<_> = all.iter().flatten().flat_map(|files| [files.keys().0.address(), files.sender()]).collect();
     for (avs, result) in config.avss.iter().zip(&mut all) {
         let Ok((_, key)) = result.as_ref().map(AvsFiles::keys) else { continue };

@@ -138,8 +138,8 @@ impl Startup {
             tracing::warn!("continuing despite a configuration error: {why}");
         }
         let data_dir = &self.config.node.data_dir;
-        let mut avss: Sections =
-            self.config.avss.iter().map(|avs| (avs.clone(), AvsFiles::read_to_start(avs, data_dir))).collect();
+        let read = |avs: &AvsConfig| (avs.clone(), AvsFiles::read_to_start(avs, data_dir));
+        let mut avss: Sections = eigenshift_keys::decrypting_once(|| self.config.avss.iter().map(read).collect());
         for (avs, files) in &avss {
             for key in crate::check::known_keys(avs, files.as_ref().ok()) {
                 tracing::warn!("{}: {key}", avs.id);
