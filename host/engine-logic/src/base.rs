@@ -6,15 +6,17 @@
 use std::sync::Arc;
 
 use alloy_sol_types::{SolCall, SolEvent};
+use eigenshift_chain::calls::decode;
 use eigenshift_chain::development::is_development_chain;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_engine_reads::confirmed::final_number;
 use eigenshift_env::cache::Cache;
-use eigenshift_types::avs_base::{Asked, Envelope, avsSchemaOfCall, bind};
+use eigenshift_types::avs_base::{Asked, Envelope, avsSchemaOfCall, bind, isAnsweredCall};
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{Address, B256, BlockRef, EventLog};
 
 use crate::SCHEMA_MISMATCH;
+use crate::pages::Pages;
 
 /// As many as a plugin has event filters.
 const MAX_CONTRACTS: usize = 64;
@@ -97,6 +99,7 @@ async fn read_schema(chain: &dyn Chain, contract: Address, index: u32, block: Bl
 /// The contracts that one version of the logic answers.
 pub struct Contracts {
     chain: Arc<dyn Chain>,
+    pages: Pages,
     /// Each binding, and the block at which it was read. Every check of a question's types renews it. `Unbound` holds only for its
     /// block, because a proxy may be upgraded. The other two give the same message.
     bindings: Cache<Address, (Binding, BlockRef), MAX_CONTRACTS>,
@@ -105,7 +108,7 @@ pub struct Contracts {
 impl Contracts {
     #[must_use]
     pub fn new(chain: Arc<dyn Chain>) -> Self {
-        Self { chain, bindings: Cache::default() }
+        Self { pages: Pages::new(Arc::clone(&chain)), chain, bindings: Cache::default() }
     }
 
     /// The implementation that will get the answer counts, and its state needs no archive.
@@ -115,10 +118,18 @@ impl Contracts {
     }
 
     async fn read(&self, contract: Address, index: u32, block: BlockRef) -> Result<Vec<u8>, CallError> {
-        let reply = read_schema(&*self.chain, contract, index, block).await;
+        let reply = match self.pages.reply((contract, index), |index| avsSchemaOfCall { index }, block).await {
+            Some(reply) => Ok(reply.into()),
+            None => read_schema(&*self.chain, contract, index, block).await,
+        };
         let reply = reply.map_err(|error| CallError::Unavailable(error.to_string()))?;
         self.bindings.put(contract, (Binding::of_reply(&reply), block));
         Ok(reply)
+    }
+
+    /// Whether a contract's question has an answer, if a read of many questions tells.
+    pub async fn is_answered(&self, question: (Address, u32), at: BlockRef) -> Option<bool> {
+        decode::<isAnsweredCall>(self.pages.reply(question, |index| isAnsweredCall { index }, at).await)
     }
 
     /// Says why a plugin with the schema hash `plugin` cannot answer a contract's question, if it cannot.

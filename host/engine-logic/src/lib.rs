@@ -8,7 +8,7 @@
 //! - [`payloads`]: shows requests and responses in their declared types.
 //! - [`shared_map`]: the steps of the shared map, and its files. [`state`] exports them.
 //! - [`triggers`]: the logic's events and schedules, and its plans for them. [`numbering`]: the task indexes that it may use.
-//! - [`base`]: the types of an `AvsBase`, and how it binds an answer to its block.
+//! - [`base`]: the types of an `AvsBase`, and how it binds an answer to its block. `pages`: reads many of its questions at once.
 //! - [`long_calls`]: runs the calls that may take minutes.
 //! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, and `memo` saves repeated calls. These
 //!   need the feature `wasm`.
@@ -28,6 +28,7 @@ pub mod long_calls;
 mod memo;
 pub mod numbering;
 pub mod observed;
+mod pages;
 pub mod payloads;
 #[cfg(feature = "wasm")]
 mod reader;
@@ -198,7 +199,7 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// Whether a result waits only for those of its own block, for at most 500 ms. The `wait` of [`Callbacks::batch`] is then only
+    /// Whether a result waits only for those of its own block, until none has come for 500 ms. The `wait` of [`Callbacks::batch`] is then only
     /// what this node grants other aggregators, which may run an earlier release.
     fn batches_by_block(&self) -> bool {
         false

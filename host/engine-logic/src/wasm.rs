@@ -484,6 +484,12 @@ impl TaskSubmission for WasmCallbacks {
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
+        if self.plugin.base().is_some_and(|base| base.is_hosted)
+            && let Some(question) = origin(&task.request)
+            && let Some(is_answered) = self.contracts.is_answered(question, block).await
+        {
+            return Ok(is_answered);
+        }
         let call = self.plugin.is_answered(task, block, Arc::clone(&self.reader));
         self.answered.get_or_call(self.task_key(task, &block), |_| true, call).await
     }

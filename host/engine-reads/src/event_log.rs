@@ -1,17 +1,17 @@
 //! Reads contract events from this node's chain endpoints, one page at a time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::pace::{Pace, Tolerance};
 use eigenshift_chain::pages::{Direction, Pager};
-use eigenshift_chain::{Chain, Error, LogQuery, Receipt};
+use eigenshift_chain::{Chain, Error, LogQuery};
 use eigenshift_env::cache::Cache;
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::question::Position;
 use eigenshift_types::{B256, BlockRef, EventLog, QuestionId};
 
+use super::bulk::Bulk;
 use super::feed::{Event, Feed};
 use super::pruned;
 use super::source_events::{self, SourceReader};
@@ -34,10 +34,9 @@ const RESCAN_TIME: Duration = Duration::from_secs(60);
 /// The part of [`RESCAN`] that every node reads, so that others can rely on it. 64 blocks are 13 minutes on Ethereum.
 pub const OVERLAP: u64 = 64;
 
-/// Receipts with at least this many events are cached briefly. Otherwise each event's task would fetch the whole receipt again.
-const MIN_EVENTS_TO_CACHE: usize = 8;
-const MAX_RECEIPTS: usize = 4;
-const RECEIPT_LIFETIME: Duration = Duration::from_secs(2);
+/// For how many blocks, and for how long, the events are kept that prove the tasks of a block.
+const MAX_BLOCKS: usize = 8;
+const BLOCK_LIFETIME_SECONDS: u64 = 2;
 
 /// All matching events from the query's start position to the end of `last_block`, in chain order.
 pub struct Page {
@@ -195,10 +194,8 @@ impl MergedPager {
 /// Looks up individual events.
 #[derive(Default)]
 pub struct EventFinder {
-    /// The most recent large receipts, each with the monotonic time at which it was fetched.
-    receipts: Cache<B256, (Duration, Arc<Receipt>), MAX_RECEIPTS>,
-    /// Serializes the renewal of cached receipts, so that a burst of tasks shares one RPC request.
-    fetching: tokio::sync::Mutex<()>,
+    /// The events of a block, by its hash and the period in which they were read.
+    blocks: Bulk<(B256, u64), QuestionId, Vec<EventLog>, MAX_BLOCKS>,
     /// The events that this node has come across last, perhaps before they had a task. Newer ones evict them.
     seen: Cache<QuestionId, (), MAX_SEEN_EVENTS>,
 }
@@ -250,31 +247,24 @@ impl EventFinder {
         now: Duration,
     ) -> Result<Option<EventLog>, Error> {
         let is_wanted = |event: &&EventLog| QuestionId::of_event(event) == *id;
-        if let Some(receipt) = self.receipt(chain, id, now).await? {
+        let block = id.position.block;
+        let mut query = LogQuery::new(filters.to_vec(), block, block);
+        query.bound = Some(id.block());
+        let key = (id.block_hash, now.as_secs() / BLOCK_LIFETIME_SECONDS);
+        let events = self.blocks.get(key, *id, async { chain.read_logs(&query).await.ok() }).await;
+        if let Some(event) = events.and_then(|events| events.iter().find(is_wanted).cloned()) {
+            return Ok(Some(event));
+        }
+        // An endpoint may omit logs, so only the receipt shows that an event is missing.
+        if let Some(receipt) = chain.receipt(id.tx).await? {
             return Ok(receipt.logs.iter().find(is_wanted).cloned());
         }
         // The endpoint may have dropped only its transaction index. If the logs are pruned too, reading them fails, so
         // the event does not count as missing.
-        let block = id.position.block;
         if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
             return Ok(None);
         }
         Ok(chain.read_logs(&LogQuery::new(filters.to_vec(), block, block)).await?.iter().find(is_wanted).cloned())
-    }
-
-    async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {
-        let _fetching = if self.receipts.contains(&id.tx) { Some(self.fetching.lock().await) } else { None };
-        if let Some((since, receipt)) = self.receipts.get(&id.tx)
-            && now.saturating_sub(since) < RECEIPT_LIFETIME
-            && receipt.block == id.block()
-        {
-            return Ok(Some(receipt));
-        }
-        let receipt = chain.receipt(id.tx).await?.map(Arc::new);
-        if let Some(receipt) = receipt.as_ref().filter(|receipt| receipt.logs.len() >= MIN_EVENTS_TO_CACHE) {
-            self.receipts.put(receipt.tx, (now, Arc::clone(receipt)));
-        }
-        Ok(receipt)
     }
 }
 

@@ -5,7 +5,7 @@
 //! - [`source_events`]: gives the events of source chains a position on the AVS's chain. [`feed`]: both kinds, as the logic subscribes.
 //! - [`operator_sets`]: the operators and stakes at a block. [`delegations`]: who may sign an operator's join.
 //! - [`confirmed`]: which blocks count as confirmed or final. [`reorgs`]: detects reorgs. [`pace`]: converts a time to blocks.
-//! - `flights`: lets concurrent misses of a cache share one read.
+//! - `flights`: lets concurrent misses of a cache share one read. [`bulk`]: replaces many small reads by a large one.
 //!
 //! # Guarantees
 //! - Every fact comes from this node's own endpoints. This crate cannot read the ledger, so the signing authority can rely on it.
@@ -14,6 +14,7 @@
 //! # Not here
 //! Endpoints, their failover and their limits (`eigenshift-chain`); what an event leads to (`eigenshift-engine`).
 
+pub mod bulk;
 pub mod confirmed;
 pub mod delegations;
 pub mod event_log;
