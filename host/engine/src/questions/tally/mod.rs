@@ -29,6 +29,7 @@ use eigenshift_ledger::queue::Position;
 use eigenshift_types::avs_base::answerCall;
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, CollectTree, U256};
+use futures::FutureExt;
 use tokio::sync::{Notify, watch};
 
 use super::Queue;
@@ -41,6 +42,8 @@ use reader::{Reader, Search};
 const MAX_CONTRACTS: usize = 8;
 /// How long a caller waits for a new round. The round goes on without it.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// With more open tasks, the cluster is under load.
+const MAX_CALM_TASKS: usize = 7;
 /// The newest blocks of a round may be replaced, so the cursor does not rely on them. It is half of the cursor's own margin, so that
 /// voters whose endpoints lag can follow the leader.
 const MARGIN_BLOCKS: u64 = OVERLAP / 2;
@@ -82,13 +85,20 @@ impl Tally {
         self.summary.borrow().contracts.clone()
     }
 
-    /// Refreshes the status for a reader. Anybody may ask for it, so an idle cluster does that less often.
+    /// Refreshes the status for a reader. Anybody may ask for it, so an idle cluster does that less often. Under load, a round
+    /// is slow and soon outdated, so the reader gets the last one.
     pub async fn refresh_status(&self, ctx: &AvsContext) {
         let Summary { activity: known, contracts, .. } = self.summary.borrow().clone();
         let is_idle = known == ctx.ledger.read(activity);
-        if !contracts.is_empty() {
-            self.refresh(ctx, if is_idle { ctx.timeouts.scan_interval() } else { ctx.timeouts.audit_interval() / 5 })
-                .await;
+        if contracts.is_empty() {
+            return;
+        }
+        let max_age = if is_idle { ctx.timeouts.scan_interval() } else { ctx.timeouts.audit_interval() / 5 };
+        let refresh = self.refresh(ctx, max_age);
+        if ctx.ledger.read(|state| state.live_tasks().nth(MAX_CALM_TASKS).is_some()) {
+            refresh.now_or_never();
+        } else {
+            refresh.await;
         }
     }
 
