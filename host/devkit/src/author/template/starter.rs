@@ -8,7 +8,7 @@ const NUMBERING: &str = "numbering = \"contract\"  # tasks that the cluster numb
 const BATCH: &str = "\
 # Questions of one block share a transaction, which saves most of their gas. A lone question does not wait.
 [batch]
-size = 16               # maximum number of answers in a transaction
+size = 64               # maximum number of answers in a transaction
 
 ";
 

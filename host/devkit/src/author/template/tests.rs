@@ -118,7 +118,7 @@ fn a_contract_that_asks_questions_gets_its_answers_in_batches() {
     for (language, recipe, files) in all("a") {
         let size = Manifest::parse(&files["avs.toml"]).unwrap().batch.map(|batch| batch.size);
         let asks = recipe.has(Template::Onchain) || recipe.has(Template::Paid);
-        assert_eq!(size, asks.then_some(16), "{language:?} {:?}", recipe.templates);
+        assert_eq!(size, asks.then_some(64), "{language:?} {:?}", recipe.templates);
     }
 }
 
