@@ -15,9 +15,9 @@ use futures::future::join;
 use crate::replication::uncommitted::Watch;
 pub use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
+use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State, Task};
 pub use eigenshift_types::Identity;
-use eigenshift_types::{Certificate, CommandId, NodeId, NodeKey, frame};
+use eigenshift_types::{BlockRef, Certificate, CommandId, NodeId, NodeKey, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
 
@@ -31,6 +31,8 @@ const MIN_LOAD_TASKS: usize = 8;
 /// About a third of the CPU time that a node spends on a task, so the node has other work during the wait.
 const LINGER_PER_TASK: Duration = Duration::from_micros(300);
 const MAX_LINGER: Duration = Duration::from_millis(60);
+/// A batch needs all its certificates, so they can wait longer for each other. The last one ends the wait.
+const BATCH_LINGER: Duration = Duration::from_millis(200);
 
 /// How long a group waits for further items. `None` if each item should be sent at once.
 fn linger(tasks: usize) -> Option<Duration> {
@@ -136,8 +138,8 @@ impl LedgerClient {
 
     /// Like [`Self::propose_grouped`], for a certificate that this node has built for the attempt `task`.
     ///
-    /// It becomes [uncommitted](Self::uncommitted) once its proposal is under way. An intent that relies on it therefore follows it in the
-    /// log, without waiting for its commit.
+    /// It becomes [uncommitted](Self::uncommitted) once its proposal is under way. Unless it lingers, an intent that relies on it
+    /// therefore follows it in the log, without waiting for its commit.
     pub(crate) async fn propose_certificate(
         &self,
         task: TaskId,
@@ -146,9 +148,27 @@ impl LedgerClient {
         linger: Option<Duration>,
     ) -> Proposed {
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        let announce = async { self.replica.uncommitted.add_own(task, assignment_epoch, certificate) };
+        let batch_block = linger.and_then(|_| {
+            self.read(|state| Some(state.live_task(task.0).filter(|task| task.batch_size > 1)?.spec.reference_block))
+        });
+        let announce = async {
+            let proposal = self.replica.uncommitted.add_own(task, assignment_epoch, certificate, linger.is_some());
+            if batch_block.is_some_and(|block| !self.awaits_certificate(block)) {
+                self.groups.flush(&());
+            }
+            proposal
+        };
         // `join` polls in order, and keeps the second result until the first is there.
-        join(self.propose_grouped(&command, linger), announce).await.0
+        join(self.propose_grouped(&command, batch_block.map(|_| BATCH_LINGER).or(linger)), announce).await.0
+    }
+
+    /// Whether this node has yet to certify a task of `block`.
+    fn awaits_certificate(&self, block: BlockRef) -> bool {
+        let is_awaited = |task: &&Task| {
+            task.aggregator == self.identity.node && task.spec.reference_block == block && task.certificates.is_empty()
+        };
+        let tasks: Vec<TaskId> = self.read(|state| state.live_tasks().filter(is_awaited).map(Task::id).collect());
+        !tasks.into_iter().all(|task| self.replica.uncommitted.is_proposing(task))
     }
 
     /// Proposes a command and waits until this node has applied it.
@@ -164,6 +184,13 @@ impl LedgerClient {
     /// `pending_tasks` are about to be created.
     pub(crate) fn linger(&self, pending_tasks: usize) -> Option<Duration> {
         linger(self.replica.uncertified_tasks() + pending_tasks)
+    }
+
+    /// Like [`Self::linger`], for a command that may end a task. With a short retention, a group would evict its first results before
+    /// any client has seen them.
+    pub(crate) fn linger_of_result(&self, pending_tasks: usize) -> Option<Duration> {
+        let retention = self.read(|state| state.settings.as_ref().map_or(0, |settings| settings.retention as usize));
+        self.linger(pending_tasks).filter(|_| retention >= 2 * MAX_GROUP_ITEMS)
     }
 
     /// Like [`Self::propose`], but the command may share a log entry with those that follow within `linger`. It may then

@@ -1,23 +1,28 @@
 //! The host answers an `AvsBase` for the template's plugin, and binds each answer to its block as the contract demands.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolValue;
 use eigenshift_chain::embedded::EmbeddedOptions;
-use eigenshift_chain::{LogFilter, TransactionRequest};
+use eigenshift_chain::{Chain, Endpoints, EthereumOptions, LogFilter, RpcUrl, TransactionRequest};
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::wasm::WasmCallbacks;
+use eigenshift_env::Env;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Phase, Settings};
 use eigenshift_node::local::setup;
 use eigenshift_node::{Deadline, Entrance, Logic, NodeError};
 use eigenshift_plugin::{Grants, Host, HostOptions, files};
+use eigenshift_testing::chain::anvil::{anvil, keep_time};
 use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until, wait};
+use eigenshift_testing::nodes::Proxy;
 use eigenshift_testing::root;
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{Outcome, U256};
+use serde_json::json;
 
 use crate::events::mine;
 use crate::fees::calldata;
@@ -101,6 +106,68 @@ async fn a_question_costs_each_node_one_plugin_call_with_a_new_or_an_old_contrac
         assert_eq!(calls(), Vec::from_iter(before.iter().map(|calls| calls + 3)));
         cluster.end().await;
     }
+}
+
+/// Blocks are mined only when all answers are pending, and polls for the head do not count, so that the machine's speed hardly matters.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_a_hundred_questions_of_a_block_share_their_reads_log_entries_and_transactions() {
+    const QUESTIONS: u32 = 100;
+    let env = Env::real();
+    let (anvil_node, chain) = anvil(&env).await;
+    let proxy = Proxy::start(anvil_node.url().trim_start_matches("http://"));
+    let mut cluster = prepare(Plan { anvil: Some(chain.clone()), ..Plan::of(4) }, SQUARES).await;
+    (cluster.settings.max_open_tasks, cluster.settings.retention) = (256, 1024);
+    let url: RpcUrl = proxy.url.parse().unwrap();
+    for operator in &mut cluster.operators {
+        let connection = Endpoints::default().connect(&url, EthereumOptions::default(), &env).await.unwrap();
+        operator.chain = Some(Arc::new(connection));
+    }
+    start(&mut cluster).await;
+    ask(&cluster, 2).await;
+    answered(&cluster, 0, 4).await;
+    chain.raw_request("evm_setAutomine", json!([false])).await.unwrap();
+    chain.raw_request("evm_setIntervalMining", json!([0])).await.unwrap();
+    let nonce = chain.transaction_count(cluster.owner.address()).await.unwrap();
+    for (nonce, number) in (nonce..).zip(1..=QUESTIONS) {
+        let call = calldata("ask(uint256)", &number.abi_encode());
+        let request = TransactionRequest {
+            gas: Some(200_000),
+            ..TransactionRequest::call(cluster.service.service_manager, call)
+        };
+        chain.send(&chain.prepare(&cluster.owner, &request, nonce, 0).await.unwrap()).await.unwrap();
+    }
+
+    let calls = || cluster.live().map(|at| cluster.handle(at).usage().unwrap().totals.calls).sum::<u64>();
+    let entries = || cluster.handle(0).read(|state| state.applied);
+    let (calls_before, entries_before) = (calls(), entries());
+    proxy.take_counts();
+    chain.raw_request("evm_mine", json!([])).await.unwrap();
+    let transactions = || -> Option<BTreeSet<_>> {
+        cluster
+            .handle(0)
+            .read(|state| (1..=QUESTIONS).map(|index| Some(state.tasks.get(&index)?.intents.last()?.tx)).collect())
+    };
+    until("all answers are sent", || transactions().is_some()).await;
+    keep_time(&chain).await;
+    for index in 1..=QUESTIONS {
+        answered(&cluster, index, index * index).await;
+    }
+
+    let mut requests = proxy.take_counts();
+    requests.remove("eth_getBlockByNumber");
+    let counts = (
+        requests.values().sum::<u32>(),
+        calls() - calls_before,
+        entries() - entries_before,
+        transactions().unwrap().len(),
+    );
+    println!("requests, plugin calls, log entries and transactions: {counts:?}; {requests:?}");
+    assert!(
+        counts.0 <= 3 * QUESTIONS && counts.1 <= 500 && counts.2 <= 50 && counts.3 <= 10,
+        "{counts:?}; {requests:?}"
+    );
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

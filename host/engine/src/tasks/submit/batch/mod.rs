@@ -28,7 +28,7 @@ use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox};
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{ProcessError, SubmissionDecision};
-use eigenshift_types::{B256, Bytes, Certificate, TaskIndex};
+use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -44,8 +44,8 @@ use plan::{Candidate, Limits, awaits_sibling, due_batches};
 use round::{Round, RoundResult};
 use suspension::Suspension;
 
-/// How long an answer waits for the others of its block, if the manifest has no `wait`. With blocks of two seconds, their batch still
-/// reaches the next one.
+/// How long the answers of a block wait for the next one, if the manifest has no `wait`. With blocks of two seconds, their batch still
+/// reaches the next block.
 const SIBLING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
@@ -252,7 +252,16 @@ impl Batcher {
         let (span, waits_until) = match prepared.await {
             Ok((span, Some(answer))) => {
                 let waits_until = answer.waits_until;
-                self.waiting.lock().push(answer);
+                let mut waiting = self.waiting.lock();
+                // Otherwise a busy machine would send small batches, which make it busier.
+                let block = answer.task.spec.reference_block;
+                for other in waiting
+                    .iter_mut()
+                    .filter(|other| is_by_block && other.is_by_block && other.task.spec.reference_block == block)
+                {
+                    other.waits_until = other.waits_until.max(waits_until);
+                }
+                waiting.push(answer);
                 (span, waits_until)
             }
             Ok((_, None)) => return Batched::NotYet,
@@ -367,7 +376,8 @@ impl Batcher {
         ctx.ledger.read(|state| {
             let mut waiting = self.waiting.lock();
             waiting.retain(|answer| answer.is_current(state));
-            let has_arrived = |task: &Task| waiting.iter().any(|answer| answer.task.id() == task.id());
+            let arrived: BTreeSet<_> = waiting.iter().map(|answer| answer.task.id()).collect_tree();
+            let has_arrived = |task: &Task| arrived.contains(&task.id());
             let is_block_complete =
                 |task: &Task| !awaits_sibling(state, task, &ctx.reads.events.seen_in(task.spec.reference_block), has_arrived);
             let is_due = |Answer { task, waits_until, is_by_block, .. }: &Answer| {
