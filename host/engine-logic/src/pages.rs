@@ -53,7 +53,10 @@ impl Pages {
             }
             let calls = (0..PAGE_QUESTIONS).map(|offset| Call::of(contract, &call(first + offset))).collect();
             let replies = read_all(&*self.chain, calls, at.hash).await;
-            if matches!(replies, Err(Error::Refused { .. } | Error::Malformed(_) | Error::TooLarge { .. })) {
+            // An older block's state may be pruned.
+            if at.hash == head
+                && matches!(replies, Err(Error::Refused { .. } | Error::Malformed(_) | Error::TooLarge { .. }))
+            {
                 self.skips.store(SKIPPED_PAGES, Ordering::Relaxed);
             }
             replies.ok()

@@ -1,6 +1,7 @@
 //! Reads contract events from this node's chain endpoints, one page at a time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::pace::{Pace, Tolerance};
@@ -34,9 +35,9 @@ const RESCAN_TIME: Duration = Duration::from_secs(60);
 /// The part of [`RESCAN`] that every node reads, so that others can rely on it. 64 blocks are 13 minutes on Ethereum.
 pub const OVERLAP: u64 = 64;
 
-/// For how many blocks, and for how long, the events are kept that prove the tasks of a block.
-const MAX_BLOCKS: usize = 8;
-const BLOCK_LIFETIME_SECONDS: u64 = 2;
+/// For how many blocks and transactions, and for how long, the events are kept that prove several tasks.
+const MAX_SHARED: usize = 8;
+const SHARED_LIFETIME_SECONDS: u64 = 2;
 
 /// All matching events from the query's start position to the end of `last_block`, in chain order.
 pub struct Page {
@@ -194,8 +195,10 @@ impl MergedPager {
 /// Looks up individual events.
 #[derive(Default)]
 pub struct EventFinder {
-    /// The events of a block, by its hash and the period in which they were read.
-    blocks: Bulk<(B256, u64), QuestionId, Vec<EventLog>, MAX_BLOCKS>,
+    /// The events of a block or a transaction, by its hash, and by the head and the period at which they were read.
+    shared: Bulk<(B256, B256, u64), QuestionId, Vec<EventLog>, MAX_SHARED>,
+    /// The blocks whose events are being read, or could not be: they may be too large, or the request may hang.
+    unreadable: Cache<B256, (), MAX_SHARED>,
     /// The events that this node has come across last, perhaps before they had a task. Newer ones evict them.
     seen: Cache<QuestionId, (), MAX_SEEN_EVENTS>,
 }
@@ -248,14 +251,18 @@ impl EventFinder {
     ) -> Result<Option<EventLog>, Error> {
         let is_wanted = |event: &&EventLog| QuestionId::of_event(event) == *id;
         let block = id.position.block;
-        let mut query = LogQuery::new(filters.to_vec(), block, block);
-        query.bound = Some(id.block());
-        let key = (id.block_hash, now.as_secs() / BLOCK_LIFETIME_SECONDS);
-        let events = self.blocks.get(key, *id, async { chain.read_logs(&query).await.ok() }).await;
-        if let Some(event) = events.and_then(|events| events.iter().find(is_wanted).cloned()) {
+        let select = |events: Arc<Vec<EventLog>>| events.iter().find(is_wanted).cloned();
+        let head = chain.heads().borrow().block.hash;
+        let key = |hash| (hash, head, now.as_secs() / SHARED_LIFETIME_SECONDS);
+        let read_block = self.read_block(chain, filters, id.block());
+        if let Some(event) = self.shared.get(key(id.block_hash), *id, read_block).await.and_then(select) {
             return Ok(Some(event));
         }
-        // An endpoint may omit logs, so only the receipt shows that an event is missing.
+        let read_receipt = async { Some(chain.receipt(id.tx).await.ok()??.logs) };
+        if let Some(event) = self.shared.get(key(id.tx), *id, read_receipt).await.and_then(select) {
+            return Ok(Some(event));
+        }
+        // An endpoint may omit logs, so only a fresh receipt shows that an event is missing.
         if let Some(receipt) = chain.receipt(id.tx).await? {
             return Ok(receipt.logs.iter().find(is_wanted).cloned());
         }
@@ -265,6 +272,19 @@ impl EventFinder {
             return Ok(None);
         }
         Ok(chain.read_logs(&LogQuery::new(filters.to_vec(), block, block)).await?.iter().find(is_wanted).cloned())
+    }
+
+    async fn read_block(&self, chain: &dyn Chain, filters: &[EventFilter], block: BlockRef) -> Option<Vec<EventLog>> {
+        if self.unreadable.lock().put(block.hash, ()).is_some() {
+            return None;
+        }
+        let mut query = LogQuery::new(filters.to_vec(), block.number, block.number);
+        query.bound = Some(block);
+        let events = chain.read_logs(&query).await;
+        if matches!(events, Ok(_) | Err(Error::UnknownBlock(_))) {
+            self.unreadable.lock().pop(&block.hash);
+        }
+        events.ok()
     }
 }
 

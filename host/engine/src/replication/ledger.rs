@@ -73,7 +73,8 @@ pub struct LedgerClient {
     ids: Arc<CommandIds>,
     /// Set when a proposal has taken longer than [`SLOW_PROPOSAL_THRESHOLD`].
     was_slow: Arc<AtomicBool>,
-    groups: Arc<Coalescer<(), eigenshift_types::Bytes, Proposed>>,
+    /// By whether they hold the certificates of batches, which must delay nothing else.
+    groups: Arc<Coalescer<bool, eigenshift_types::Bytes, Proposed>>,
 }
 
 /// Generates command ids. Each id must be higher than every id that this node used before, even in an earlier process.
@@ -148,18 +149,18 @@ impl LedgerClient {
         linger: Option<Duration>,
     ) -> Proposed {
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        let batch_block = linger.and_then(|_| {
-            self.read(|state| Some(state.live_task(task.0).filter(|task| task.batch_size > 1)?.spec.reference_block))
-        });
+        let batch_block =
+            self.read(|state| Some(state.live_task(task.0).filter(|task| task.batch_size > 1)?.spec.reference_block));
+        let linger = linger.map(|linger| batch_block.map_or(linger, |_| BATCH_LINGER));
         let announce = async {
             let proposal = self.replica.uncommitted.add_own(task, assignment_epoch, certificate, linger.is_some());
             if batch_block.is_some_and(|block| !self.awaits_certificate(block)) {
-                self.groups.flush(&());
+                self.groups.flush(&true);
             }
             proposal
         };
         // `join` polls in order, and keeps the second result until the first is there.
-        join(self.propose_grouped(&command, batch_block.map(|_| BATCH_LINGER).or(linger)), announce).await.0
+        join(self.propose_grouped(&command, linger), announce).await.0
     }
 
     /// Whether this node has yet to certify a task of `block`.
@@ -201,7 +202,7 @@ impl LedgerClient {
         let bytes = body.len();
         let client = self.clone();
         let send = |bodies| client.propose_group(CommandGroup(bodies)).boxed();
-        self.groups.add((), body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
+        self.groups.add(linger > MAX_LINGER, body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
     }
 
     /// Proposes commands in order, in as few log entries as possible. Returns one result for each.

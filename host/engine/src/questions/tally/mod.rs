@@ -44,6 +44,7 @@ const MAX_CONTRACTS: usize = 8;
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// With more open tasks, the cluster is under load.
 const MAX_CALM_TASKS: usize = 7;
+const MAX_AGE_UNDER_LOAD: Duration = Duration::from_secs(10);
 /// The newest blocks of a round may be replaced, so the cursor does not rely on them. It is half of the cursor's own margin, so that
 /// voters whose endpoints lag can follow the leader.
 const MARGIN_BLOCKS: u64 = OVERLAP / 2;
@@ -86,16 +87,17 @@ impl Tally {
     }
 
     /// Refreshes the status for a reader. Anybody may ask for it, so an idle cluster does that less often. Under load, a round
-    /// is slow and soon outdated, so the reader gets the last one.
+    /// is slow and soon outdated, so the reader gets the last one if it is recent.
     pub async fn refresh_status(&self, ctx: &AvsContext) {
-        let Summary { activity: known, contracts, .. } = self.summary.borrow().clone();
+        let Summary { activity: known, contracts, began, .. } = self.summary.borrow().clone();
         let is_idle = known == ctx.ledger.read(activity);
         if contracts.is_empty() {
             return;
         }
         let max_age = if is_idle { ctx.timeouts.scan_interval() } else { ctx.timeouts.audit_interval() / 5 };
         let refresh = self.refresh(ctx, max_age);
-        if ctx.ledger.read(|state| state.live_tasks().nth(MAX_CALM_TASKS).is_some()) {
+        let is_recent = began >= Some(ctx.now().saturating_sub(MAX_AGE_UNDER_LOAD));
+        if is_recent && ctx.ledger.read(|state| state.live_tasks().nth(MAX_CALM_TASKS).is_some()) {
             refresh.now_or_never();
         } else {
             refresh.await;

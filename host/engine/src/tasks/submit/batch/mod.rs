@@ -47,6 +47,8 @@ use suspension::Suspension;
 /// How long the answers of a block wait for the next one, if the manifest has no `wait`. With blocks of two seconds, their batch still
 /// reaches the next block.
 const SIBLING_TIMEOUT: Duration = Duration::from_millis(500);
+/// Well below the time after which the leader reassigns a certified task.
+const MAX_SIBLING_WAIT: Duration = Duration::from_secs(5);
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
 /// A batch leaves at least this long before one of its answers would have to go alone.
@@ -159,6 +161,7 @@ struct Answer {
     task: Task,
     entry: BatchEntry,
     call: AllowedCall,
+    offered_at: Duration,
     /// Monotonic time until which it waits for others.
     waits_until: Duration,
     /// Whether it waits only for the answers of its own block.
@@ -259,7 +262,7 @@ impl Batcher {
                     .iter_mut()
                     .filter(|other| is_by_block && other.is_by_block && other.task.spec.reference_block == block)
                 {
-                    other.waits_until = other.waits_until.max(waits_until);
+                    other.waits_until = waits_until.min(other.offered_at + MAX_SIBLING_WAIT);
                 }
                 waiting.push(answer);
                 (span, waits_until)
@@ -346,7 +349,16 @@ impl Batcher {
             }
             None => BatchEntry { task: task.id(), digests: self.messages(task).await?, final_for: None },
         };
-        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + wait, is_by_block, sent }))
+        let offered_at = ctx.now();
+        Ok(Some(Answer {
+            task: task.clone(),
+            entry,
+            call,
+            offered_at,
+            waits_until: offered_at + wait,
+            is_by_block,
+            sent,
+        }))
     }
 
     async fn messages(&self, task: &Task) -> Result<Vec<B256>, Fallback> {
