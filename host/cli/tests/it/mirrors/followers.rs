@@ -7,6 +7,7 @@ use alloy_primitives::{Address, B256, U64, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::deploy::FACTORY;
+use eigenshift_chain::ethereum::anvil::fund;
 use eigenshift_chain::registry::follower::{self, Follower};
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::snapshots::{State, Terms};
@@ -71,9 +72,11 @@ impl World {
         assert!(!refresh(&self.home, self.registry.address()).await.is_empty());
     }
 
-    async fn until_deposit(&self, bridge: &mut Bridge) -> Deposit {
+    async fn until_deposit(&self, bridge: &mut Bridge, what: &str) -> Deposit {
         let deposit = async || bridge.deposits(&self.home.chain).await.unwrap().pop();
-        Wait::STEP.until_async("the relay announces", deposit).await.unwrap()
+        let log = || std::fs::read_to_string(self.folder.path().join("one.log")).unwrap();
+        let waited = Wait::STEP.until_async(&format!("the relay announces {what}"), deposit).await;
+        waited.unwrap_or_else(|error| panic!("{error}\n{}", log()))
     }
 
     async fn until_current(&self, bridge: &mut Bridge) {
@@ -102,7 +105,7 @@ async fn feature_a_relay_keeps_a_mirrors_follower_current_through_skips_failed_d
     home.fund(&wallet("one")).await;
 
     // The first deposit fails for gas, and is repeated after an hour.
-    let mut deposit = world.until_deposit(&mut bridge).await;
+    let mut deposit = world.until_deposit(&mut bridge, "the first snapshot").await;
     let announcer = Follower::read(&home.chain, &away.chain, world.checker()).await.unwrap().announcer;
     let offset = (U256::from(0x1111) << 144_usize) + U256::from(0x1111);
     assert_eq!(deposit.from, Address::from_word((U256::from_be_slice(announcer.as_slice()) + offset).into()));
@@ -122,20 +125,28 @@ async fn feature_a_relay_keeps_a_mirrors_follower_current_through_skips_failed_d
     let skipped = world.single().await;
     world.allocate(1, 13).await;
     let later = world.single().await;
+    // Until the change arrives, the old stakes would accept both answers.
+    fund(&away.chain, &[wallet("one").address()], U256::ZERO).await.unwrap();
     let _relay = world.relay("one", mirror);
-    let deposit = world.until_deposit(&mut bridge).await;
+    let deposit = world.until_deposit(&mut bridge, "the second change").await;
     bridge.rollup.execute(deposit).await.unwrap();
+    away.fund(&wallet("one")).await;
     world.until_delivered(mirror, later).await;
     assert!(world.runs(mirror, skipped).await.is_zero());
-    let deposit = world.until_deposit(&mut bridge).await;
+    let deposit = world.until_deposit(&mut bridge, "the skipped snapshot").await;
     bridge.rollup.execute(deposit).await.unwrap();
     world.until_delivered(mirror, skipped).await;
 
     // One reorg drops an announcement, and another one an adoption.
+    bridge.carry(&home.chain).await.unwrap();
+    // A bridge reads each height once, so another one watches the block that is dropped.
+    let builder = wallet("OP stack");
+    let mut watcher =
+        Bridge::open(&home.by(&builder), &away.by(&builder), Rollup::Anvil(away.chain.clone())).await.unwrap();
     world.allocate(2, 14).await;
-    world.until_deposit(&mut bridge).await;
+    world.until_deposit(&mut watcher, "a change").await;
     reorganise_from(&home.chain, home.chain.head().await.unwrap().block.number).await;
-    let deposit = world.until_deposit(&mut bridge).await;
+    let deposit = world.until_deposit(&mut bridge, "it again after the reorg").await;
     let height = away.chain.head().await.unwrap().block.number;
     bridge.rollup.execute(deposit).await.unwrap();
     world.until_current(&mut bridge).await;
