@@ -199,7 +199,7 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// Whether a result waits only for those of its own block, until none has come for 500 ms. The `wait` of [`Callbacks::batch`] is then only
+    /// Whether a result waits only for those of its own block, for at most 500 ms. The `wait` of [`Callbacks::batch`] is then only
     /// what this node grants other aggregators, which may run an earlier release.
     fn batches_by_block(&self) -> bool {
         false

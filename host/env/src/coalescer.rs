@@ -86,11 +86,6 @@ impl<K: Ord, T: Send + 'static, R: Send + 'static> Coalescer<K, T, R> {
         });
         receiver
     }
-
-    /// Sends the destination's group at once.
-    pub fn flush(&self, destination: &K) {
-        self.open.lock().remove(destination);
-    }
 }
 
 #[cfg(test)]

@@ -28,10 +28,7 @@ impl Command {
     /// Whether the command may be part of a group. Most other commands use their log index as a unique id.
     #[must_use]
     pub const fn is_groupable(&self) -> bool {
-        matches!(
-            self,
-            Self::CreateTask(_) | Self::CreateBatchedTask { .. } | Self::Certificate { .. } | Self::EndTask(_)
-        )
+        matches!(self, Self::CreateTask(_) | Self::CreateBatchedTask { .. } | Self::Certificate { .. })
     }
 
     /// The task that a groupable command creates.

@@ -92,10 +92,6 @@ rules! {
         /// verified together.
         pub(crate) aggregates_groups_together,
     }
-    since 8 {
-        /// A group may end tasks, so the answers of one transaction share a log entry.
-        pub groups_endings,
-    }
 }
 
 impl Rules {

@@ -222,7 +222,7 @@ pub const CASES: &[Case] = &[
     },
 ];
 
-const WAITS_FOR_SIBLINGS: &str = "an answer waits only for those of its block, and at most 500 ms for the next";
+const WAITS_FOR_SIBLINGS: &str = "an answer waits only for those of its block, and at most 500 ms";
 const WAITS_FOR_SIGNERS: &str = "an aggregator waits for the last signer only while it is up and has not signed";
 const STAYS: &str = "a waiting batch stays with its aggregator";
 const GOES_ALONE: &str = "an answer that misses its batch goes alone";

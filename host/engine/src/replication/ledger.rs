@@ -15,9 +15,9 @@ use futures::future::join;
 use crate::replication::uncommitted::Watch;
 pub use eigenshift_ledger::reply::CommandError;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State, Task};
+use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
 pub use eigenshift_types::Identity;
-use eigenshift_types::{BlockRef, Certificate, CommandId, NodeId, NodeKey, frame};
+use eigenshift_types::{Certificate, CommandId, NodeId, NodeKey, frame};
 use futures::FutureExt;
 use tokio::sync::watch;
 
@@ -31,8 +31,6 @@ const MIN_LOAD_TASKS: usize = 8;
 /// About a third of the CPU time that a node spends on a task, so the node has other work during the wait.
 const LINGER_PER_TASK: Duration = Duration::from_micros(300);
 const MAX_LINGER: Duration = Duration::from_millis(60);
-/// A batch needs all its certificates, so they can wait longer for each other. The last one ends the wait.
-const BATCH_LINGER: Duration = Duration::from_millis(200);
 
 /// How long a group waits for further items. `None` if each item should be sent at once.
 fn linger(tasks: usize) -> Option<Duration> {
@@ -73,8 +71,7 @@ pub struct LedgerClient {
     ids: Arc<CommandIds>,
     /// Set when a proposal has taken longer than [`SLOW_PROPOSAL_THRESHOLD`].
     was_slow: Arc<AtomicBool>,
-    /// By whether they hold the certificates of batches, which must delay nothing else.
-    groups: Arc<Coalescer<bool, eigenshift_types::Bytes, Proposed>>,
+    groups: Arc<Coalescer<(), eigenshift_types::Bytes, Proposed>>,
 }
 
 /// Generates command ids. Each id must be higher than every id that this node used before, even in an earlier process.
@@ -139,8 +136,8 @@ impl LedgerClient {
 
     /// Like [`Self::propose_grouped`], for a certificate that this node has built for the attempt `task`.
     ///
-    /// It becomes [uncommitted](Self::uncommitted) once its proposal is under way. Unless it lingers, an intent that relies on it
-    /// therefore follows it in the log, without waiting for its commit.
+    /// It becomes [uncommitted](Self::uncommitted) once its proposal is under way. An intent that relies on it therefore follows it in the
+    /// log, without waiting for its commit.
     pub(crate) async fn propose_certificate(
         &self,
         task: TaskId,
@@ -149,27 +146,9 @@ impl LedgerClient {
         linger: Option<Duration>,
     ) -> Proposed {
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        let batch_block =
-            self.read(|state| Some(state.live_task(task.0).filter(|task| task.batch_size > 1)?.spec.reference_block));
-        let linger = linger.map(|linger| batch_block.map_or(linger, |_| BATCH_LINGER));
-        let announce = async {
-            let proposal = self.replica.uncommitted.add_own(task, assignment_epoch, certificate, linger.is_some());
-            if batch_block.is_some_and(|block| !self.awaits_certificate(block)) {
-                self.groups.flush(&true);
-            }
-            proposal
-        };
+        let announce = async { self.replica.uncommitted.add_own(task, assignment_epoch, certificate) };
         // `join` polls in order, and keeps the second result until the first is there.
         join(self.propose_grouped(&command, linger), announce).await.0
-    }
-
-    /// Whether this node has yet to certify a task of `block`.
-    fn awaits_certificate(&self, block: BlockRef) -> bool {
-        let is_awaited = |task: &&Task| {
-            task.aggregator == self.identity.node && task.spec.reference_block == block && task.certificates.is_empty()
-        };
-        let tasks: Vec<TaskId> = self.read(|state| state.live_tasks().filter(is_awaited).map(Task::id).collect());
-        !tasks.into_iter().all(|task| self.replica.uncommitted.is_proposing(task))
     }
 
     /// Proposes a command and waits until this node has applied it.
@@ -187,13 +166,6 @@ impl LedgerClient {
         linger(self.replica.uncertified_tasks() + pending_tasks)
     }
 
-    /// Like [`Self::linger`], for a command that may end a task. With a short retention, a group would evict its first results before
-    /// any client has seen them.
-    pub(crate) fn linger_of_result(&self, pending_tasks: usize) -> Option<Duration> {
-        let retention = self.read(|state| state.settings.as_ref().map_or(0, |settings| settings.retention as usize));
-        self.linger(pending_tasks).filter(|_| retention >= 2 * MAX_GROUP_ITEMS)
-    }
-
     /// Like [`Self::propose`], but the command may share a log entry with those that follow within `linger`. It may then
     /// be overtaken by other commands, and `None` can also hide a refusal whose reply was lost.
     pub(crate) async fn propose_grouped(&self, command: &Command, linger: Option<Duration>) -> Proposed {
@@ -202,7 +174,7 @@ impl LedgerClient {
         let bytes = body.len();
         let client = self.clone();
         let send = |bodies| client.propose_group(CommandGroup(bodies)).boxed();
-        self.groups.add(linger > MAX_LINGER, body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
+        self.groups.add((), body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
     }
 
     /// Proposes commands in order, in as few log entries as possible. Returns one result for each.

@@ -19,8 +19,6 @@ struct Entry {
     certificate: Certificate,
     /// The assignment epoch under which this node is proposing it.
     own_epoch: Option<u64>,
-    /// Whether it waits for a group, so that a later command may overtake it.
-    lingers: bool,
     /// Whether `apply` must still learn that it is valid.
     is_news: bool,
 }
@@ -37,11 +35,10 @@ impl Uncommitted {
     }
 
     /// Adds a certificate that this node has built, and is proposing until it drops the result.
-    pub fn add_own(&self, task: TaskId, assignment_epoch: u64, certificate: &Certificate, lingers: bool) -> Watch {
+    pub fn add_own(&self, task: TaskId, assignment_epoch: u64, certificate: &Certificate) -> Watch {
         let mut watch = self.watch(task);
         watch.own = Some(certificate.key.clone());
-        let entry =
-            Entry { certificate: certificate.clone(), own_epoch: Some(assignment_epoch), lingers, is_news: true };
+        let entry = Entry { certificate: certificate.clone(), own_epoch: Some(assignment_epoch), is_news: true };
         if let Some(sender) = self.0.lock().get(&task) {
             sender.send_modify(|entries| drop(entries.insert(certificate.key.clone(), entry)));
         }
@@ -56,16 +53,11 @@ impl Uncommitted {
             let is_own = entries.get(&certificate.key).is_some_and(|known| known.own_epoch.is_some());
             let is_added = !is_own && entries.len() < MAX_FOREIGN;
             if is_added {
-                let entry = Entry { certificate: certificate.clone(), own_epoch: None, lingers: false, is_news: false };
+                let entry = Entry { certificate: certificate.clone(), own_epoch: None, is_news: false };
                 entries.insert(certificate.key.clone(), entry);
             }
             is_added
         });
-    }
-
-    /// Whether this node is proposing a certificate for the attempt.
-    pub fn is_proposing(&self, task: TaskId) -> bool {
-        self.0.lock().get(&task).is_some_and(|sender| sender.borrow().values().any(|entry| entry.own_epoch.is_some()))
     }
 
     /// This node's own certificates that no earlier call has returned.
@@ -112,12 +104,10 @@ impl Watch {
         self.select(|_| true)
     }
 
-    /// Those that this node is proposing as the task's current aggregator, and that the task lacks. An intent cannot overtake them.
+    /// Those that this node is proposing as the task's current aggregator, and that the task lacks.
     pub fn own(&self, task: &Task) -> Vec<Certificate> {
         self.select(|entry| {
-            entry.own_epoch == Some(task.assignment_epoch)
-                && !entry.lingers
-                && !task.certificates.contains_key(&entry.certificate.key)
+            entry.own_epoch == Some(task.assignment_epoch) && !task.certificates.contains_key(&entry.certificate.key)
         })
     }
 }
@@ -155,12 +145,12 @@ mod tests {
         let uncommitted = Uncommitted::default();
         let mut submitter = uncommitted.watch(task.id());
         uncommitted.add_verified(task.id(), &certificate);
-        let stale = uncommitted.add_own(task.id(), 7, &certificate, false);
+        let stale = uncommitted.add_own(task.id(), 7, &certificate);
         assert_eq!(submitter.changed().now_or_never(), Some(()));
         assert_eq!((submitter.verified().len(), submitter.own(&task).len()), (1, 0));
         drop(stale);
 
-        let proposal = uncommitted.add_own(task.id(), task.assignment_epoch, &certificate, false);
+        let proposal = uncommitted.add_own(task.id(), task.assignment_epoch, &certificate);
         uncommitted.add_verified(task.id(), &certificate);
         assert_eq!(submitter.own(&task), [certificate]);
         assert_eq!([uncommitted.take_news().len(), uncommitted.take_news().len()], [1, 0]);

@@ -159,7 +159,6 @@ fn apply_group(
         let index = command.as_ref().and_then(Command::created_task).map(|create| create.spec.index);
         let result = match (command, index) {
             (None, _) => Err(Refusal::UnknownCommand),
-            (Some(Command::EndTask(_)), _) if !state.rules().groups_endings() => Err(Refusal::UnknownCommand),
             // Both tasks would have the same `TaskId`.
             (_, Some(index)) if created.contains(&index) => Err(Refusal::IndexUsed { index }),
             (Some(command), _) => apply(state, cache, context, command, body.len())?,

@@ -5,7 +5,7 @@ use eigenshift_ledger::group::{CommandGroup, MAX_GROUP_COMMANDS};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, LedgerEntry, Machine, Payload, Reply, SignedCommand, Task, TriggerId};
 use eigenshift_testing::ledger::{Sim, block, outcome};
-use eigenshift_types::{B256, Outcome, TaskIndex, frame};
+use eigenshift_types::{TaskIndex, frame};
 
 use crate::table::must;
 use crate::version_5::{attempt, cluster, event, request, task};
@@ -97,27 +97,6 @@ fn a_malformed_nested_or_non_groupable_command_harms_only_itself() {
         assert_eq!(outcomes(&reply), ["accepted", "unknown-command", "accepted"], "{case}");
         assert_eq!(live_indexes(&sim), [0, 1], "{case}");
         assert_eq!(sim.state().tasks[&1].aggregator, sim.operators[0].node, "{case}");
-    }
-}
-
-#[test]
-fn a_group_ends_tasks_only_from_version_8() {
-    for (version, reply, live) in [(7, "unknown-command", vec![0, 1]), (8, "accepted", vec![])] {
-        let mut sim = cluster(version);
-        let endings = [0, 1].map(|index| {
-            let create = sim.create(index, true);
-            must(&mut sim, 0, &create);
-            for command in [valid_certificate(&sim, index), sim.intent(index, 0, 1)] {
-                must(&mut sim, 0, &command);
-            }
-            let outcome = Outcome::Finalized { tx: B256::repeat_byte(1), block: block(20) };
-            (Command::ending(sim.state(), sim.state().tasks[&index].id(), outcome, None), reply)
-        });
-        let foreign =
-            endings.clone().map(|(command, _)| (command, if version == 8 { "not-aggregator" } else { reply }));
-        expect_group(&mut sim, 1, &foreign);
-        expect_group(&mut sim, 0, &endings);
-        assert_eq!(live_indexes(&sim), live);
     }
 }
 

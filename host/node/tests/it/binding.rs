@@ -1,6 +1,5 @@
 //! The host answers an `AvsBase` for the template's plugin, and binds each answer to its block as the contract demands.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::Env;
 use eigenshift_ledger::settings::Mode;
-use eigenshift_ledger::{Phase, Settings};
+use eigenshift_ledger::{Phase, Settings, State};
 use eigenshift_node::local::setup;
 use eigenshift_node::{Deadline, Entrance, Logic, NodeError};
 use eigenshift_plugin::{Grants, Host, HostOptions, files};
@@ -111,7 +110,7 @@ async fn a_question_costs_each_node_one_plugin_call_with_a_new_or_an_old_contrac
 /// Blocks are mined only when all answers are pending, and polls for the head do not count, so that the machine's speed hardly matters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test features`"]
-async fn feature_a_hundred_questions_of_a_block_share_their_reads_log_entries_and_transactions() {
+async fn feature_a_hundred_questions_of_a_block_share_their_reads() {
     const QUESTIONS: u32 = 100;
     let env = Env::real();
     let (anvil_node, chain) = anvil(&env).await;
@@ -139,34 +138,26 @@ async fn feature_a_hundred_questions_of_a_block_share_their_reads_log_entries_an
     }
 
     let calls = || cluster.live().map(|at| cluster.handle(at).usage().unwrap().totals.calls).sum::<u64>();
-    let entries = || cluster.handle(0).read(|state| state.applied);
-    let (calls_before, entries_before) = (calls(), entries());
+    let calls_before = calls();
     proxy.take_counts();
     chain.raw_request("evm_mine", json!([])).await.unwrap();
-    let transactions = || -> Option<BTreeSet<_>> {
-        cluster
-            .handle(0)
-            .read(|state| (1..=QUESTIONS).map(|index| Some(state.tasks.get(&index)?.intents.last()?.tx)).collect())
-    };
-    until("all answers are sent", || transactions().is_some()).await;
+    let is_sent = |state: &State, index| state.tasks.get(&index).is_some_and(|task| !task.intents.is_empty());
+    until("all answers are sent", || {
+        cluster.handle(0).read(|state| (1..=QUESTIONS).all(|index| is_sent(state, index)))
+    })
+    .await;
+    let mut requests = proxy.take_counts();
     keep_time(&chain).await;
     for index in 1..=QUESTIONS {
         answered(&cluster, index, index * index).await;
     }
 
-    let mut requests = proxy.take_counts();
+    // How many reads of an answer's receipt merge depends on the timing.
+    *requests.entry("eth_call".to_owned()).or_default() += proxy.take_counts()["eth_call"];
     requests.remove("eth_getBlockByNumber");
-    let counts = (
-        requests.values().sum::<u32>(),
-        calls() - calls_before,
-        entries() - entries_before,
-        transactions().unwrap().len(),
-    );
-    println!("requests, plugin calls, log entries and transactions: {counts:?}; {requests:?}");
-    assert!(
-        counts.0 <= 3 * QUESTIONS && counts.1 <= 500 && counts.2 <= 50 && counts.3 <= 10,
-        "{counts:?}; {requests:?}"
-    );
+    let (total, calls) = (requests.values().sum::<u32>(), calls() - calls_before);
+    println!("{calls} plugin calls, and {total} requests: {requests:?}");
+    assert!(total <= 3 * QUESTIONS && calls <= 5 * u64::from(QUESTIONS), "{calls} calls; {requests:?}");
     cluster.end().await;
 }
 

@@ -16,7 +16,7 @@ pub struct BatchTable {
     #[serde(with = "Number::<2, 64>")]
     pub size: u32,
     /// How long a certified answer waits for the answers of any block: 0 to 5 minutes, and never beyond half of its task's lifetime.
-    /// Without this key, it waits only for those of its own block, until none has come for 500 ms.
+    /// Without this key, it waits only for those of its own block, for at most 500 ms.
     #[serde(with = "Period::<0, 300_000>")]
     pub wait: Option<Duration>,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use eigenshift_aggregation::{Event, Events, Evidence, TaskAggregation};
 use eigenshift_engine_diagnosis::counters::Counter;
 use eigenshift_engine_diagnosis::evidence::EvidenceStore;
+use eigenshift_env::coalescer::MAX_GROUP_ITEMS;
 use eigenshift_ledger::Command;
 use eigenshift_types::{Certificate, TaskIndex};
 use tokio::sync::{Mutex, watch};
@@ -117,14 +118,21 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         let assignment = ctx.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
             let is_needed = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
-            is_needed.then_some((task.id(), task.assignment_epoch, task.created_at != task.first_created_at))
+            is_needed.then_some((
+                task.id(),
+                task.assignment_epoch,
+                task.submits,
+                task.created_at != task.first_created_at,
+            ))
         });
-        let Some((id, assignment_epoch, has_restarted)) = assignment else { return };
+        let Some((id, assignment_epoch, needs_submission, has_restarted)) = assignment else { return };
         // The certificate may predate a restart of the task with a different request. The ledger would not detect that.
         if has_restarted && !collector.has_certified(certificate, assignment_epoch) {
             return;
         }
-        let linger = ctx.ledger.linger_of_result(0);
+        // With a short retention, a group would evict its first results before any client has seen them.
+        let may_group = !needs_submission && ctx.setting(|settings| settings.retention as usize) >= 2 * MAX_GROUP_ITEMS;
+        let linger = ctx.ledger.linger(0).filter(|_| may_group);
         // In a later round, the index may belong to a task with other operators, for which nothing has verified the certificate.
         let result = if *first_attempt.get_or_insert(id) == id {
             ctx.ledger.propose_certificate(id, assignment_epoch, certificate, linger).await

@@ -32,7 +32,6 @@ use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
 use crate::peers::approvals;
 use crate::replication::uncommitted::Watch;
-use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::proofs::{certificates, without_proofs};
 use crate::tasks::duties::SubmitInputs;
 use crate::tasks::errors::{StepError, SubmitError};
@@ -192,21 +191,10 @@ impl Submission<'_> {
         }
         let outcome =
             Outcome::Failed { reason: "its result is certified, but its former bundle cannot submit it".to_owned() };
-        if let Err(error) = self.close(task, outcome).await {
+        let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
+        if let Err(error) = approvals::propose_task_end(self.ctx, command).await {
             tracing::debug!(task = self.index, "the attempt of a former bundle has not ended yet: {error}");
         }
-    }
-
-    /// The tasks that one transaction has answered share a log entry.
-    async fn close(&self, task: &Task, outcome: Outcome) -> Result<(), RequestError> {
-        let ledger = &self.ctx.ledger;
-        let may_group = matches!(outcome, Outcome::Finalized { .. }) && ledger.read(State::rules).groups_endings();
-        let command = ledger.read(|state| Command::ending(state, task.id(), outcome, None));
-        if !may_group {
-            return approvals::propose_task_end(self.ctx, command).await;
-        }
-        let linger = ledger.linger_of_result(self.tasks_with_same_nonce(task).len());
-        ledger.propose_grouped(&command, linger).await.map(drop).map_err(RequestError::not_now)
     }
 
     /// Executes steps until one requires waiting.
@@ -242,7 +230,8 @@ impl Submission<'_> {
                 }
                 // If the task was already closed but its receipt is disputed, this replaces the earlier outcome.
                 SubmitStep::Close(outcome) => {
-                    self.close(task, outcome).await.map_err(StepError::Cluster)?;
+                    let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
+                    approvals::propose_task_end(self.ctx, command).await.map_err(StepError::Cluster)?;
                     SubmitStep::Wait(WakeUp::Retry)
                 }
                 SubmitStep::Wait(wake_up) => return Ok(wake_up),

@@ -28,7 +28,7 @@ use eigenshift_engine_outbox::{AllowedCall, IntentError, Outbox};
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{ProcessError, SubmissionDecision};
-use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
+use eigenshift_types::{B256, Bytes, Certificate, TaskIndex};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -44,11 +44,9 @@ use plan::{Candidate, Limits, awaits_sibling, due_batches};
 use round::{Round, RoundResult};
 use suspension::Suspension;
 
-/// How long the answers of a block wait for the next one, if the manifest has no `wait`. With blocks of two seconds, their batch still
-/// reaches the next block.
+/// How long an answer waits for the others of its block, if the manifest has no `wait`. With blocks of two seconds, their batch still
+/// reaches the next one.
 const SIBLING_TIMEOUT: Duration = Duration::from_millis(500);
-/// Well below the time after which the leader reassigns a certified task.
-const MAX_SIBLING_WAIT: Duration = Duration::from_secs(5);
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
 /// A batch leaves at least this long before one of its answers would have to go alone.
@@ -161,7 +159,6 @@ struct Answer {
     task: Task,
     entry: BatchEntry,
     call: AllowedCall,
-    offered_at: Duration,
     /// Monotonic time until which it waits for others.
     waits_until: Duration,
     /// Whether it waits only for the answers of its own block.
@@ -255,16 +252,7 @@ impl Batcher {
         let (span, waits_until) = match prepared.await {
             Ok((span, Some(answer))) => {
                 let waits_until = answer.waits_until;
-                let mut waiting = self.waiting.lock();
-                // Otherwise a busy machine would send small batches, which make it busier.
-                let block = answer.task.spec.reference_block;
-                for other in waiting
-                    .iter_mut()
-                    .filter(|other| is_by_block && other.is_by_block && other.task.spec.reference_block == block)
-                {
-                    other.waits_until = waits_until.min(other.offered_at + MAX_SIBLING_WAIT);
-                }
-                waiting.push(answer);
+                self.waiting.lock().push(answer);
                 (span, waits_until)
             }
             Ok((_, None)) => return Batched::NotYet,
@@ -349,16 +337,7 @@ impl Batcher {
             }
             None => BatchEntry { task: task.id(), digests: self.messages(task).await?, final_for: None },
         };
-        let offered_at = ctx.now();
-        Ok(Some(Answer {
-            task: task.clone(),
-            entry,
-            call,
-            offered_at,
-            waits_until: offered_at + wait,
-            is_by_block,
-            sent,
-        }))
+        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + wait, is_by_block, sent }))
     }
 
     async fn messages(&self, task: &Task) -> Result<Vec<B256>, Fallback> {
@@ -388,8 +367,7 @@ impl Batcher {
         ctx.ledger.read(|state| {
             let mut waiting = self.waiting.lock();
             waiting.retain(|answer| answer.is_current(state));
-            let arrived: BTreeSet<_> = waiting.iter().map(|answer| answer.task.id()).collect_tree();
-            let has_arrived = |task: &Task| arrived.contains(&task.id());
+            let has_arrived = |task: &Task| waiting.iter().any(|answer| answer.task.id() == task.id());
             let is_block_complete =
                 |task: &Task| !awaits_sibling(state, task, &ctx.reads.events.seen_in(task.spec.reference_block), has_arrived);
             let is_due = |Answer { task, waits_until, is_by_block, .. }: &Answer| {
